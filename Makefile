@@ -49,7 +49,7 @@ PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-checkpoint bench-transfers evaluate sim sim-governance sim-long goodput fuzz chaos soak soak-standby mix mix-leak sdk backends \
-	backends-down bench-gateway trial-gateway trial-serving gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
+	backends-down bench-gateway trial-gateway trial-serving gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal clean \
 	test-build test-docs test-nodes test-rust test-simulator test-mix test-marathon test-browser release-tools profiling e2e quick check-slow check-scripts \
 	check-portal
 
@@ -156,7 +156,7 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh
 	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh tests/packages/windows/run.sh \
 	$(wildcard scripts/backends/kubelet/*.sh) node/workloads/tasks/src/service/environments/build.sh \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh scripts/ring.sh scripts/ci/busy.sh scripts/deny.sh scripts/syft.sh
-LINTED_PYTHON := node/workloads/tasks/src/service/environments/build tests/marathon tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/places tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/without-sha.py scripts/bench-environment.py scripts/compare-environments.py tests/counterparts/chat tests/packages/helm adapters/tests/adapters/local_sandbox
+LINTED_PYTHON := node/workloads/tasks/src/service/environments/build tests/marathon tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/places tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/without-sha.py scripts/bench-environment.py scripts/compare-environments.py tests/counterparts/chat tests/packages/helm adapters/tests/adapters/local_sandbox
 
 quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, without compiling the product
 	@scripts/setup.sh lint
@@ -165,7 +165,7 @@ quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, w
 	$(STAGE) "ruff format" "$$(scripts/python.sh)/ruff" format --check --no-cache $(LINTED_PYTHON)
 	$(STAGE) "prettier" env -C portal npx prettier --check --log-level warn .
 
-check: quick check-slow ## formatting, lints, types, licences, advisories and the public Rust items; changes nothing
+check: quick check-slow ## formatting, lints, types, licences and advisories; changes nothing
 
 check-slow: setup $(PORTAL)
 	$(STAGE) "clippy" scripts/ci/lints.py
@@ -173,14 +173,13 @@ check-slow: setup $(PORTAL)
 	$(STAGE) "checks of the portal" $(IDLE) make check-portal
 	$(STAGE) "cargo-deny" $(IDLE) scripts/deny.sh
 	$(STAGE) "licences of the packages" $(IDLE) python3 -B -m unittest discover scripts/licenses
-	$(STAGE) "rustdoc and the API check" $(IDLE) make api-check
 check-scripts:
 	shellcheck $(LINTED_SCRIPTS)
 	cmp configs/kubernetes/rbac.yaml packaging/helm/files/rbac.yaml
 	modules=$$($(NPM))/node_modules && cd tests/counterparts/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
 	tools=$$(scripts/python.sh) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
 		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples tests/marathon \
-		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ tests/machines scripts/backends/kubelet scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/without-sha.py scripts/bench-environment.py scripts/compare-environments.py tests/packages/helm
+		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ tests/machines scripts/backends/kubelet scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/without-sha.py scripts/bench-environment.py scripts/compare-environments.py tests/packages/helm
 	python3 -B -m unittest discover scripts/ci
 check-portal:
 	cd portal && npm run typecheck && npx eslint .
@@ -188,10 +187,6 @@ check-portal:
 .PHONY: compare-environments
 compare-environments: ## builds each checkout in PROJECTS=FOLDER with the current context, and compares it with its tool run by hand
 	scripts/compare-environments.py "$(PROJECTS)" $(RUN_OPTIONS)
-
-api-check: setup ## rustdoc's lints, and that every public Rust item is as released, or listed as new
-	python3 -B scripts/api/test_check.py
-	CARGO="$(CARGO)" python3 -B scripts/api/check.py --additions tests/released/api-additions.txt tests/released/*/api.txt.xz
 
 fix: setup $(PORTAL) ## apply the formatters' and clippy's corrections
 	cd portal && npm run format

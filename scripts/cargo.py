@@ -159,7 +159,7 @@ def lint_variables(target: Path, link: Path) -> dict[str, str]:
 
 
 def write_stamp(folder: Path) -> None:
-    """Writes the commit and the manual's table, which only the programs include; see `node_portal::internal::Stamp`."""
+    """Writes the commit and the manual's table, which only the programs include; see `node_portal::stamp::Stamp`."""
     folder.mkdir(exist_ok=True)
 
     # A source archive may be unpacked inside another repository, whose commit is not ours.

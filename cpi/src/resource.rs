@@ -79,7 +79,6 @@ pub enum ComputeClass {
 /// The kind of an accelerator, as the identifier's path names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
-#[allow(missing_docs, reason = "the names are standard industry abbreviations")]
 pub enum ChipKind {
     Cpu,
     Gpu,

@@ -6,6 +6,7 @@
 use crate::charges::{BillingBug, Histories, SKEW_MS};
 use crate::queue::Event;
 use crate::world::World;
+use consensus_base::time::Timestamp;
 use consensus_billing::charging::{Fact, invoiced_excess};
 use consensus_billing::ledger::{Account, Balance};
 use consensus_billing::memory::MemoryStore;
@@ -15,7 +16,6 @@ use consensus_billing::receipt::{Ground, Message, SignedReceipt};
 use consensus_billing::run::{Run, Side};
 use consensus_billing::{Billing, Config, DAY_MS, Identity, Observation, SettlementConfig, store};
 use consensus_core::negotiation::{Attempt, ChargedRun, CheckpointMark, Record, RowExtensions, RunNotice};
-use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use ed25519_dalek::SigningKey;
 use rand::{RngExt as _, SeedableRng as _};

@@ -6,10 +6,10 @@
 use crate::billing::TICK_MS;
 use crate::executor::RunPhase;
 use crate::world::World;
+use consensus_base::time::Timestamp;
 use consensus_billing::charging::Fact;
 use consensus_billing::receipt::Receipt;
 use consensus_core::negotiation::{Attempt, CheckpointMark, Input, PriceSchedule, QuoteRequest, RunNotice};
-use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::reason::Fault;
 use cpi::resource::PriceList;
@@ -28,7 +28,6 @@ const HOUR_MS: u128 = 3_600_000;
 
 /// An error to plant in billing, to show that the invariant detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum BillingBug {
     /// Neither party learns of checkpoints, so an interrupted run is refunded in full.
     ForgetCheckpoints,

@@ -42,10 +42,6 @@ pub struct FaultPlan {
     pub dies_at_s: Option<(usize, f64)>,
 }
 
-/// The name of [`FaultPlan`] in release 0.1.0.
-#[deprecated(note = "renamed to `FaultPlan`")]
-pub type Weather = FaultPlan;
-
 /// The inputs and settings of a simulation.
 #[derive(Debug, Clone)]
 pub struct Experiment {

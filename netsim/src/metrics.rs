@@ -290,12 +290,6 @@ impl Metrics {
         }
     }
 
-    /// The name of [`Self::on_written`] in release 0.1.0.
-    #[deprecated(note = "renamed to `on_written`")]
-    pub fn told(&mut self, us: u64, node: usize, record: &Record) {
-        self.on_written(us, node, record);
-    }
-
     fn release_lease(&mut self, us: u64, key: (u32, Attempt)) {
         if let Some(granted) = self.granted.remove(&key) {
             self.change(us, key.0 as usize, &granted.quantity, &Quantity::default());

@@ -2,9 +2,9 @@
 
 use crate::disk::Disk;
 use crate::executor::Runs;
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_core::extension::Extended;
 use consensus_core::negotiation::{Digest, Input, Message, Negotiator, OwnPool, PersistId, ProviderPolicy, RunOrder};
-use consensus_core::time::{Monotonic, Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::RegionPlace;
 use std::collections::VecDeque;
@@ -72,10 +72,6 @@ pub struct Misbehaviour {
     /// Number of fake tasks per second for which it requests holds, to deny capacity to others.
     pub greedy_per_s: u32,
 }
-
-/// The name of [`Misbehaviour`] in release 0.1.0.
-#[deprecated(note = "renamed to `Misbehaviour`")]
-pub type Manners = Misbehaviour;
 
 /// One region.
 pub struct Node {

@@ -14,16 +14,16 @@ use crate::invariants::{Fact, Invariants};
 use crate::lived::Lived;
 use crate::trace::{Detail, Step, Trace};
 use crate::wan::Wan;
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::freshness::beacon::{Beacon, Proof};
-use consensus_core::freshness::moment::Moment;
-use consensus_core::registry::command::JoinRequest;
-use consensus_core::registry::internal::{Command, Entry, EntryBody, Statement};
-use consensus_core::registry::kv::MemoryKv;
-use consensus_core::registry::{
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::time::Timestamp;
+use consensus_registry::command::JoinRequest;
+use consensus_registry::freshness::beacon::{Beacon, Proof};
+use consensus_registry::freshness::moment::Moment;
+use consensus_registry::internal::{Command, Entry, EntryBody, Statement};
+use consensus_registry::kv::MemoryKv;
+use consensus_registry::{
     Admission, FederationPolicy, Genesis, Proposal, Registration, RegistryReader, RegistryState, Standing,
 };
-use consensus_core::time::Timestamp;
 use cpi::identifier::Cpi;
 use cpi::ids::StableKey;
 use ed25519_dalek::{Signer as _, SigningKey};

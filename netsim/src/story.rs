@@ -39,10 +39,6 @@ pub enum ScenarioError {
     },
 }
 
-/// The name of [`ScenarioError`] in release 0.1.0.
-#[deprecated(note = "renamed to `ScenarioError`")]
-pub type StoryError = ScenarioError;
-
 /// The names of the catalogue and credit scenarios.
 pub fn names() -> Vec<String> {
     let coded = credit::ALL.map(|s| s.name).into_iter().chain(standby::ALL.map(|s| s.name));

@@ -28,10 +28,6 @@ pub struct StartEstimates {
     pub interval_ms: Distribution,
 }
 
-/// The name of [`StartEstimates`] in release 0.1.0.
-#[deprecated(note = "renamed to `StartEstimates`")]
-pub type ToldStarts = StartEstimates;
-
 impl StartEstimates {
     /// Computes the statistics for `facts`.
     pub fn of(facts: &[TaskFacts]) -> Self {

@@ -357,7 +357,7 @@ impl World {
     }
 
     /// Calls a region's state machine and executes the resulting actions. Does nothing if the region is down.
-    pub fn update(&mut self, index: usize, change: impl FnOnce(&mut Negotiator, consensus_core::time::Now)) {
+    pub fn update(&mut self, index: usize, change: impl FnOnce(&mut Negotiator, consensus_base::time::Now)) {
         self.read_mail(index);
         let node = &mut self.nodes[index];
         let now = node.clock.now(self.now_us);

@@ -39,17 +39,17 @@ pub(crate) use parts::version;
 
 use crate::http::Extensions;
 use anyhow::Context as _;
-use consensus_core::registry::genesis::FOUNDER_RAFT_ID;
 use consensus_raft::{RegistryHandle, RegistryOptions, StartError, TimerFloor};
+use consensus_registry::genesis::FOUNDER_RAFT_ID;
 use consensus_store::Records;
 use cpi::ids::MemberId;
 use node_access::Access;
 use node_api::auth::ApiKey;
 use node_api::node_file::{NodeFile, Published};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_billing::budgets::StoredBudgets;
 use node_billing::tariffs::StoredTariffs;
-use node_clock::internal::Clock;
+use node_clock::Clock;
 use node_config::internal::Config;
 use node_http::server::HttpServer;
 use node_http::state::ReadinessCheck;
@@ -230,12 +230,12 @@ impl Node {
         let clock = open_clock(&folder);
         node_membership::recovery::finish(folder.path()).context("installing the replacement registry")?;
         if folder.path().join(node_http::audit::RESTORE_MARKER).exists()
-            && let Err(error) = Box::pin(node_membership::internal::follow_recoveries(&config.released())).await
+            && let Err(error) = Box::pin(node_membership::follow_recoveries(&config.released())).await
         {
             tracing::warn!(%error, "failed to follow the registry into a later epoch");
         }
         let mut membership = Membership::load(folder.path())?;
-        node_membership::internal::check_not_superseded(folder.path(), &membership)?;
+        node_membership::check_not_superseded(folder.path(), &membership)?;
         first_start.prepare(&membership).context("recording the Raft id in the data folder")?;
         let is_first_start = !config.records_dir().exists();
         let identity = Identity::load(&config.keys_dir())?;
@@ -363,8 +363,8 @@ impl Node {
 
 /// Sets the node's time. Call it as soon as the folder is locked, before anything reads the time.
 fn open_clock(folder: &DataFolder) -> Clock {
-    consensus_raft::internal::use_clock(node_api::time::now_ms);
-    adapter_host::internal::use_clock(node_api::time::now_ms);
+    consensus_raft::use_clock(node_api::time::now_ms);
+    adapter_host::use_clock(node_api::time::now_ms);
     Clock::open(folder.path())
 }
 

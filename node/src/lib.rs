@@ -3,14 +3,11 @@
 
 pub mod app;
 pub mod cli;
-mod compat;
 pub mod http;
 #[cfg(test)]
 mod tests;
 
-pub use compat::*;
-
 /// The commit that the program is built from, or `unknown`.
 fn commit() -> &'static str {
-    node_portal::internal::stamp().map_or(env!("BUILT_FROM_COMMIT"), |stamp| stamp.commit)
+    node_portal::stamp::stamp().map_or(env!("BUILT_FROM_COMMIT"), |stamp| stamp.commit)
 }

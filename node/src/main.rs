@@ -36,7 +36,7 @@ fn main() -> ExitCode {
     #[cfg(test_build)]
     flaw::inject_if_named(Path::new(&program));
     #[cfg(stamped)]
-    node_portal::internal::set_stamp(node_portal::internal::Stamp {
+    node_portal::stamp::set_stamp(node_portal::stamp::Stamp {
         commit: include_str!(concat!(env!("CAUSEWAY_STAMP"), "/commit")),
         manual: include!(concat!(env!("CAUSEWAY_STAMP"), "/manual.rs")),
     });

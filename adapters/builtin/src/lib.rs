@@ -4,11 +4,8 @@ pub mod command;
 pub mod fake;
 pub mod local;
 
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::local::supervisor::holder::NetworkHolder;
-    pub use crate::local::supervisor::own_mounts::OwnMounts;
+pub use local::supervisor::holder::NetworkHolder;
+pub use local::supervisor::own_mounts::OwnMounts;
 
-    /// What `causeway-run-supervisor --version` prints.
-    pub const SUPERVISOR_VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+", env!("SOURCES_DIGEST"));
-}
+/// What `causeway-run-supervisor --version` prints.
+pub const SUPERVISOR_VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+", env!("SOURCES_DIGEST"));

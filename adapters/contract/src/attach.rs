@@ -14,7 +14,6 @@ pub type RunStream = Box<dyn Duplex>;
 /// What a stream connects to, inside the run's sandbox.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Target {
     /// A TCP port on which one of the run's processes listens.
     Port {
@@ -41,7 +40,6 @@ pub enum Target {
         path: String,
     },
     /// Raises the run's time limit. The backend itself handles it, or refuses it as unsupported. The stream carries nothing.
-    #[doc(hidden)]
     TimeLimit {
         /// The new limit, from the start of the command.
         limit_ms: u64,
@@ -51,7 +49,6 @@ pub enum Target {
 /// The class of an [`AttachError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Refusal {
     /// The backend, or the release of a program on the way, cannot open such a stream.
     Unsupported,
@@ -69,7 +66,6 @@ pub enum Refusal {
 /// Why a stream was not opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("{message}")]
-#[non_exhaustive]
 pub struct AttachError {
     /// Its class.
     pub refusal: Refusal,

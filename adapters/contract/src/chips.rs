@@ -8,7 +8,6 @@ mod models;
 
 pub use devices::{OPEN_SCRIPT, OpenReport, devices_per_chip, is_shareable, name_from_driver};
 pub use models::model_code;
-#[doc(hidden)]
 pub use models::{added_with_platform_name, check_model, suspect_model};
 
 use crate::dictionary::{self, NameCache};

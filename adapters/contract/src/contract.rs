@@ -295,7 +295,6 @@ pub trait Adapter: Send + Sync + 'static {
 
     /// Returns the platform's reason, by name, for each server of the pools that has failed. A server that is out of
     /// service on purpose has not. Polled together with `inventory`.
-    #[doc(hidden)]
     async fn dead_servers(&self) -> Result<BTreeMap<String, String>, AdapterError> {
         Ok(BTreeMap::new())
     }
@@ -333,8 +332,7 @@ pub trait Adapter: Send + Sync + 'static {
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError>;
 
     /// What the coordinator of a run that has ended or was refused found to be the cause. `None` without a coordinator.
-    #[doc(hidden)]
-    fn verdict(&self, key: RunKey) -> Option<consensus_gang::internal::Verdict> {
+    fn verdict(&self, key: RunKey) -> Option<consensus_gang::Verdict> {
         let _ = key;
         None
     }
@@ -370,7 +368,6 @@ pub trait Adapter: Send + Sync + 'static {
     }
 
     /// Reads a log of one rank of a gang, or without `stream` its time index.
-    #[doc(hidden)]
     async fn rank_log(
         &self,
         key: RunKey,
@@ -384,7 +381,6 @@ pub trait Adapter: Send + Sync + 'static {
     }
 
     /// Whether a run's logs may stand still although it does not: it is out of contact, or is sending its files.
-    #[doc(hidden)]
     fn is_silence_expected(&self, key: RunKey) -> bool {
         let _ = key;
         false
@@ -439,7 +435,6 @@ pub trait Adapter: Send + Sync + 'static {
     }
 
     /// Like [`Self::hold_folder`], with parts that are unpacked as they arrive. `None` if the backend cannot do that.
-    #[doc(hidden)]
     async fn fill_folder(
         &self,
         key: RunKey,
@@ -450,7 +445,6 @@ pub trait Adapter: Send + Sync + 'static {
     }
 
     /// Deletes folders from the backend's own cache, each as soon as no run holds it. Returns those that may remain.
-    #[doc(hidden)]
     async fn purge_folders(
         &self,
         folders: Vec<cpi::ids::ContentDigest>,
@@ -465,7 +459,6 @@ pub trait Adapter: Send + Sync + 'static {
     }
 
     /// The calls by which checkpoints and outputs move as chunks. Without them they move as whole files.
-    #[doc(hidden)]
     fn chunks(&self) -> Option<&dyn crate::chunks::ChunkBackend> {
         None
     }
@@ -477,7 +470,6 @@ pub trait Adapter: Send + Sync + 'static {
     }
 
     /// Reads a lasting volume for a snapshot. If the backend cannot, a task reads it.
-    #[doc(hidden)]
     async fn export_volume(&self, request: ExportRequest) -> Result<ExportPiece, AdapterError> {
         let _ = request;
         Err(AdapterError::unsupported("export volumes"))

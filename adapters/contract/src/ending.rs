@@ -2,7 +2,7 @@
 
 use crate::contract::{RunEnd, RunRequest, Usage};
 use crate::job::RunOptions;
-use consensus_gang::internal::{Policy, Verdict};
+use consensus_gang::{Policy, Verdict};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 

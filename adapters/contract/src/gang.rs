@@ -1,7 +1,7 @@
 //! A run on several servers as one run for each rank: what each rank gets, and how their results combine.
 
 use crate::contract::{RunEnd, RunRequest};
-use consensus_gang::internal::{Verdict, judge};
+use consensus_gang::{Verdict, judge};
 use cpi::reason::ReasonCode;
 
 /// The variable of a rank's `env` that holds its number, from 0.
@@ -20,7 +20,6 @@ pub const KEY_VARIABLE: &str = "CAUSEWAY_RANK_KEY";
 
 /// The state of the checkpoints of one rank.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RankCheckpoint {
     /// The number of its latest checkpoint; 0 if it has none.
     pub sequence: u64,
@@ -31,7 +30,6 @@ pub struct RankCheckpoint {
     /// Its command has ended, so this is final.
     pub has_ended: bool,
     /// The rank is out of contact, and this is its last report.
-    #[doc(hidden)]
     pub is_stale: bool,
 }
 
@@ -55,7 +53,6 @@ pub fn specialize(request: &mut RunRequest, rank: u32, first_address: String) {
 }
 
 /// Specializes the uploads of a gang for one rank. A rank of an earlier release would overwrite those of rank 0.
-#[doc(hidden)]
 pub fn specialize_uploads(request: &RunRequest, options: &mut crate::job::RunOptions, rank: u32) {
     if rank == 0 {
         return;

@@ -10,7 +10,6 @@ pub const RECHECK_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// A request for a [`HostReport`]. Start from `default()`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HostRequest {
     /// The devices that new runs must not get, until the next request.
     pub excluded_chips: BTreeSet<String>,
@@ -26,7 +25,6 @@ pub struct HostRequest {
 
 /// The results of a host's checks. Start from `default()`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HostReport {
     /// What is wrong with the disk of the runs' folders.
     pub disk: Option<Problem>,
@@ -54,7 +52,6 @@ impl HostReport {
 
 /// One accelerator. Start from `default()`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ChipReport {
     /// Stays the same across restarts.
     pub id: String,
@@ -68,7 +65,6 @@ pub struct ChipReport {
 
 /// A failed check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Problem {
     /// What follows from it.
     pub severity: Severity,
@@ -78,7 +74,6 @@ pub struct Problem {
 
 /// How bad a problem is. New runs avoid the part in each case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Severity {
     /// It may end by itself, as a full disk or a hanging tool does.
     Transient,

@@ -20,16 +20,13 @@ pub const GRACE_VARIABLE: &str = "CAUSEWAY_GRACE_MS";
 pub const INPUT_GIB_VARIABLE: &str = "CAUSEWAY_INPUT_GIB";
 
 /// The variable of a run's `env` whose presence shows a backend that starts the runner that the run saves checkpoints.
-#[doc(hidden)]
 pub const SAVES_CHECKPOINTS_VARIABLE: &str = "CAUSEWAY_SAVES_CHECKPOINTS";
 
 /// The variable of a run's `env` that selects, as JSON, what is saved of a checkpoint whose path is `.`. Only a backend with
 /// the job feature `CHECKPOINT_PATHS` gets it.
-#[doc(hidden)]
 pub const CHECKPOINT_PATHS_VARIABLE: &str = "CAUSEWAY_CHECKPOINT_PATHS";
 
 /// The variable of a run's `env` that names the machines which ended the task's earlier runs, separated by commas.
-#[doc(hidden)]
 pub const AVOID_HOSTS_VARIABLE: &str = "CAUSEWAY_AVOID_HOSTS";
 
 /// The bytes that [`INPUT_GIB_VARIABLE`] stands for.
@@ -54,7 +51,6 @@ pub fn image_features(env: &BTreeMap<String, String>) -> JobFeatures {
 /// The options of a run. Start from `default()`, because fields may be added.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RunOptions {
     /// Time between SIGTERM and SIGKILL at the time limit, in ms.
     pub grace_ms: Option<u64>,
@@ -105,7 +101,6 @@ pub struct RunArchive {
 
 /// A folder of the backend's machine that appears in the run's folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RunMount {
     /// Relative path in the run's folder.
     pub path: String,
@@ -142,7 +137,6 @@ impl RunMount {
 
 /// The contents of a folder, as files that can be sent to a backend.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FolderParts {
     /// Large files, with their paths in the folder.
     pub files: Vec<RunInput>,
@@ -152,7 +146,6 @@ pub struct FolderParts {
 
 /// A request to keep a folder in a backend's own cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FolderHold {
     /// Identifies the contents, which never change.
     pub key: ContentDigest,
@@ -170,7 +163,6 @@ impl FolderHold {
 }
 
 /// One call of a transfer that fills a backend's cache from a stream. `fills.proto` describes it.
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum FolderFill {
     Begin { key: ContentDigest, size_bytes: u64, parts: FolderParts, part_bytes: Vec<u64> },
@@ -178,7 +170,6 @@ pub enum FolderFill {
 }
 
 /// The response to a [`FolderFill`].
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FillState {
     /// The stream continues at this offset.
@@ -212,7 +203,6 @@ pub struct CheckpointFound {
 
 /// The secrets of a run. A backend keeps them off its disk and masks their values in the logs.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct RunSecrets {
     /// Environment variables of the command.
     pub env: BTreeMap<String, Secret>,

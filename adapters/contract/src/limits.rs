@@ -12,7 +12,6 @@ const MULTIPLES_MAX: u64 = 1024;
 /// What one pool cannot run. Start from `default()`, which has no limits, because fields may be added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct PoolLimits {
     /// The longest `max_runtime`, in ms.
     pub runtime_ms_max: Option<u64>,

@@ -40,7 +40,6 @@ mod system {
 }
 
 #[cfg(windows)]
-#[allow(missing_docs, reason = "the same functions as above")]
 mod system {
     use std::fs::{Metadata, OpenOptions};
     use std::io;

@@ -19,7 +19,6 @@ pub const CA_VARIABLE: &str = "CAUSEWAY_DESK_CA";
 pub const RUN_VARIABLE: &str = "CAUSEWAY_RUN";
 
 /// Variable for the platform's name of the job's machine, where that is not its host name.
-#[doc(hidden)]
 pub const HOST_VARIABLE: &str = "CAUSEWAY_HOST";
 
 /// Variable for the folder in which the runner creates its own.
@@ -30,11 +29,9 @@ pub const PROXY_VARIABLE: &str = "CAUSEWAY_PROXY";
 
 /// Variable for a relay on a login node, `http://HOST:PORT`. It is a proxy that leads only to the gateway, and takes
 /// precedence over [`PROXY_VARIABLE`] for that.
-#[doc(hidden)]
 pub const RELAY_VARIABLE: &str = "CAUSEWAY_RELAY";
 
 /// The line that `causeway-runner relay` prints once it listens.
-#[doc(hidden)]
 pub const RELAY_READY: &str = "causeway-runner: the relay listens";
 
 /// For a job on several servers: names the variable in which the platform passes each runner's zero-based rank.

@@ -8,7 +8,6 @@ pub const CHIPS_MAX: usize = 64;
 /// The usage of one rank. Start from `default()`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Sample {
     /// Counts from 0.
     pub rank: u32,
@@ -25,7 +24,6 @@ pub struct Sample {
 /// The usage of one device. Start from `default()`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ChipSample {
     /// Thousandths of the time in which it computes.
     pub load_permille: Option<u64>,

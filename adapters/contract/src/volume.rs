@@ -16,11 +16,9 @@ pub const HOME_VARIABLE: &str = "CAUSEWAY_HOME";
 
 /// The variable of a run's `env` that holds the name of its workspace, if it is one. Such a run is not stopped for a
 /// full folder: its writes fail instead.
-#[doc(hidden)]
 pub const WORKSPACE_VARIABLE: &str = "CAUSEWAY_WORKSPACE";
 
 /// The variable of a workspace's `env` that holds its scratch storage, in bytes.
-#[doc(hidden)]
 pub const WORKSPACE_STORAGE_VARIABLE: &str = "CAUSEWAY_WORKSPACE_STORAGE";
 
 /// The ids of a run's lasting volumes.
@@ -30,7 +28,6 @@ pub fn volume_ids(env: &BTreeMap<String, String>) -> Vec<TaskId> {
 
 /// What to do with a volume. Each action may be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum VolumeAction {
     /// Reports its state.
     Inspect,
@@ -46,7 +43,6 @@ pub enum VolumeAction {
 
 /// A call about one volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct VolumeRequest {
     /// The volume.
     pub id: TaskId,
@@ -69,7 +65,6 @@ impl VolumeRequest {
 
 /// The state of a volume after a call. Start from `default()`, because fields may be added.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct VolumeReport {
     /// Whether the backend has it.
     pub exists: bool,
@@ -84,7 +79,6 @@ pub struct VolumeReport {
 }
 
 /// Asks for a piece of a volume's files as a tar stream. Pieces are read in order, and only the last can be read again.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct ExportRequest {
     /// The volume.
@@ -98,7 +92,6 @@ pub struct ExportRequest {
 }
 
 /// A piece of that stream. It is empty if the next is not ready yet.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct ExportPiece {
     /// At most 1 MiB.

@@ -1,4 +1,4 @@
-//! Opens outbound TCP connections for nodes, workers, plugins and runners. No API: any release may change it.
+//! Opens outbound TCP connections for nodes, workers, plugins and runners.
 //!
 //! A [`Proxy`] opens one CONNECT tunnel. A [`Dialler`] reads the proxy from the environment, and races it against the
 //! direct path, so one setting serves both the peers inside a site and those outside. The caller's TLS or Noise runs

@@ -29,7 +29,6 @@ pub struct InvalidProxy {
 
 /// Why a proxy opened no tunnel.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "`proxy` and `target` are HOST:PORT, and `variable` names the proxy")]
 pub enum ProxyError {
     #[error(transparent)]
     Invalid(#[from] InvalidProxy),

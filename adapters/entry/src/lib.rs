@@ -17,7 +17,7 @@ mod terminal;
 use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
 use adapter_contract::role::{ReplicaNetwork, RunRole, compat};
 use adapter_contract::volume::WORKSPACE_VARIABLE;
-use adapter_stream::internal::SHARED_NETWORK_FILE;
+use adapter_stream::SHARED_NETWORK_FILE;
 use nix::sys::resource::{Resource, getrlimit};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -31,7 +31,6 @@ use tokio::io::DuplexStream;
 
 pub use ports::Listeners;
 pub use ranks::Ranks;
-#[doc(hidden)] // for the fuzz targets
 pub use sftp::fuzzing::sftp_responses;
 
 /// The buffer between a stream and the task that serves it.
@@ -81,13 +80,11 @@ impl Entry {
     }
 
     /// Shows a line on the terminals of all sessions.
-    #[doc(hidden)]
     pub fn notify(&self, text: &str) {
         let _ = self.notices.send(text.replace(char::is_control, " "));
     }
 
     /// Makes the writes of SFTP and of new sessions fail, or succeed again.
-    #[doc(hidden)]
     pub fn set_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);
     }
@@ -161,7 +158,6 @@ impl Entry {
 }
 
 /// Makes the writes of these processes to files fail, or succeed again, through their soft limit on file sizes.
-#[doc(hidden)]
 pub fn refuse_writes(pids: &[i32], are_refused: bool) {
     use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
@@ -173,7 +169,6 @@ pub fn refuse_writes(pids: &[i32], are_refused: bool) {
 }
 
 /// Shows a line on the terminals of the server that listens at `socket`, without waiting for it.
-#[doc(hidden)]
 pub fn send_notice(socket: &std::path::Path, text: String) -> io::Result<()> {
     let request = adapter_stream::handshake::encode(&Target::Notice { text })?;
     io::Write::write_all(&mut std::os::unix::net::UnixStream::connect(socket)?, &request)

@@ -14,7 +14,6 @@ const LISTEN: &str = "0A";
 
 /// Which listeners are the run's.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum Listeners {
     /// All on loopback, because the run has a network of its own.
     Loopback,

@@ -23,13 +23,10 @@ mod unpack;
 #[cfg(unix)]
 mod writing;
 
-#[doc(hidden)]
 pub use attributes::Attributes;
 pub(crate) use attributes::{data_blocks, have_same_content};
 #[cfg(target_os = "linux")]
-#[doc(hidden)]
 pub use export::export;
-#[doc(hidden)]
 pub use header_limit::{HeaderLimit, Limited};
 pub(crate) use headers::{header, relative_link};
 pub use merge::Merge;
@@ -37,7 +34,6 @@ pub use merge::Merge;
 pub use pack::{Packed, Skipped, pack, pack_to_file};
 #[cfg(target_os = "linux")]
 pub(crate) use pack::{Packer, to_file};
-#[doc(hidden)]
 pub use unpack::unpack_stream;
 pub use unpack::{UnpackOptions, Unpacked, is_safe_link, move_file, place_file, unpack, unpack_only, unpack_read_only};
 

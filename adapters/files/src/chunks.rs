@@ -27,7 +27,6 @@ const WRITES_WAITING: usize = 32;
 
 /// One entry of a [`ChunkList`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct Chunk {
     /// The digest of its bytes.
     pub digest: ContentDigest,
@@ -35,7 +34,6 @@ pub struct Chunk {
     pub size_bytes: u64,
 }
 
-#[doc(hidden)]
 impl Chunk {
     pub fn new(digest: ContentDigest, size_bytes: u64) -> Self {
         Self { digest, size_bytes }
@@ -110,7 +108,6 @@ impl ChunkList {
     }
 
     /// A list of `chunks`, which may be shorter than [`Self::parse`] allows.
-    #[doc(hidden)]
     pub fn of(chunks: &[Chunk]) -> Self {
         Self(chunks.iter().flat_map(|chunk| chunk.to_entry()).collect())
     }
@@ -119,7 +116,6 @@ impl ChunkList {
     ///
     /// Checking the chunks proves this name, but not the statement. The hash function differs from those of other
     /// names, so that no upload and no folder can get the same one.
-    #[doc(hidden)]
     pub fn name(&self, sha256: ContentDigest) -> ContentDigest {
         let mut hash = ring::digest::Context::new(&ring::digest::SHA384);
         hash.update(&sha256.0);

@@ -12,16 +12,13 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use hashing::Hasher;
 pub use hashing::{Hashing, digest_of};
 pub use index::FileIndex;
 pub(crate) use index::link_digest;
 pub use manifest::{ArchivePart, FilePart, MANIFEST_BYTES_MAX, Manifest, ManifestError, PARTS_MAX};
-#[doc(hidden)]
 pub use parts::{ArchiveChunks, split_for_upload};
 pub use parts::{Content, Entry, EntryKind, Part, SourceFile, split};
 pub use pattern::{Pattern, Position, is_pattern, matches_path, split_pattern};
-#[doc(hidden)]
 pub use scan::list_dataset;
 pub use scan::{IGNORE_FILE, Listing, Scan, Selection, list, list_up_to, scan};

@@ -7,14 +7,11 @@ pub mod cache;
 #[cfg(target_os = "linux")]
 pub mod checkpoint;
 pub mod chunks;
-#[doc(hidden)]
 #[cfg(target_os = "linux")]
 pub mod delivery;
-#[doc(hidden)]
 #[cfg(target_os = "linux")]
 pub mod engine;
 pub mod folder;
-#[doc(hidden)]
 #[cfg(target_os = "linux")]
 pub mod inflow;
 #[cfg(target_os = "linux")]
@@ -28,24 +25,19 @@ pub mod outputs;
 #[cfg(not(target_os = "linux"))]
 #[path = "outputs/names.rs"]
 pub mod outputs;
-#[doc(hidden)]
 pub mod portable;
 #[cfg(target_os = "linux")]
 pub mod ranks;
-#[doc(hidden)]
 #[cfg(target_os = "linux")]
 pub mod registry;
 #[cfg(target_os = "linux")]
 pub mod remote;
-#[doc(hidden)]
 #[cfg(target_os = "linux")]
 pub mod shared;
-#[doc(hidden)]
 #[cfg(target_os = "linux")]
 pub mod space;
 #[cfg(target_os = "linux")]
 pub mod start;
-#[doc(hidden)]
 #[cfg(target_os = "linux")]
 pub mod store;
 #[cfg(target_os = "linux")]

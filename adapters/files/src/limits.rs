@@ -24,7 +24,6 @@ const SYMPTOMS: [(Limit, &[&str]); 5] = [
 /// A limit of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Limit {
     /// Memory, in bytes.
     Memory,
@@ -65,7 +64,6 @@ impl Limit {
 
 /// A limit that a run has hit. `Display` says what happened and what to raise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LimitHit {
     /// Which limit.
     pub limit: Limit,
@@ -83,7 +81,6 @@ impl LimitHit {
     }
 
     /// This hit, for a run that was to get a grace period of `asked_ms`. If it got less, its provider has set the time.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_asked_grace(self, asked_ms: u64) -> Self {
         let is_final = self.value.is_some_and(|ms| ms < asked_ms || ms >= GRACE_PERIOD_MS_MAX);
@@ -140,7 +137,6 @@ impl fmt::Display for LimitHit {
 }
 
 /// Advice for a run whose `output` shows a refused write to one of the mounted folders `paths`.
-#[doc(hidden)]
 pub fn refused_write_advice(output: &str, paths: &[&str]) -> Option<String> {
     let is_refusal = |line: &&str| line.contains("Read-only file system") || line.contains("Permission denied");
     let is_named = |path: &&&str| output.lines().filter(is_refusal).any(|line| line.contains(&format!("{path}/")));
@@ -171,7 +167,6 @@ pub struct LimitsHit {
 
 impl LimitsHit {
     /// Notes a grace period that the task or an order to stop has named. A ban or a shutdown may grant less.
-    #[doc(hidden)]
     pub fn note_asked_grace(&mut self, ms: u64) {
         self.asked_grace_ms = self.asked_grace_ms.max(ms);
     }

@@ -2,7 +2,6 @@
 //! could link to a file that it may not read.
 
 mod ending;
-#[doc(hidden)]
 pub mod gang;
 pub(crate) mod inputs;
 mod left_behind;

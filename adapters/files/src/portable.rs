@@ -116,7 +116,6 @@ mod system {
 }
 
 #[cfg(windows)]
-#[allow(missing_docs, reason = "the same functions as above")]
 mod system {
     use std::borrow::Cow;
     use std::fs::{File, Metadata};

@@ -1,6 +1,6 @@
 //! Asks an image's registry which digest its tag stands for.
 
-use adapter_contract::internal::is_image_digest;
+use adapter_contract::is_image_digest;
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::{Client, Response, StatusCode, Url};
 

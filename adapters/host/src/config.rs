@@ -1,6 +1,6 @@
 //! Plugin configuration, resource limits and the host's timeouts.
 
-pub use adapter_contract::internal::{Limits, is_name};
+pub use adapter_contract::{Limits, is_name};
 
 use cpi::ids::ContentDigest;
 use serde::{Deserialize, Serialize};

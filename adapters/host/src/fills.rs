@@ -5,7 +5,7 @@ use crate::jobs::HOLDING_MS;
 use crate::remote::PluginAdapter;
 use adapter_contract::contract::{AdapterError, RunInput, RunKey};
 use adapter_contract::job::{FolderHold, FolderParts};
-use adapter_files::cache::internal::InputReader;
+use adapter_files::cache::InputReader;
 use adapter_protocol::wire::{FILE_PIECE_BYTES_MAX, proto};
 use cpi::reason::ReasonCode;
 use std::io;

@@ -7,7 +7,7 @@ use adapter_contract::chunks::CHUNKS_FEATURE;
 use adapter_contract::contract::{AdapterError, LogChunk, RunInput, RunKey, RunRequest, RunStatus};
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
-use adapter_files::cache::internal::InputReader;
+use adapter_files::cache::InputReader;
 use adapter_files::checkpoint::RESTORED_INPUT;
 use adapter_files::delivery::content_bytes;
 use adapter_protocol::wire::{LOG_CHUNK_BYTES_MAX, WireError, features_of, proto};

@@ -59,10 +59,12 @@ mod version;
 mod view;
 mod workers;
 
-pub use adapter_machine::internal::{FoundPlugin, discover};
+pub use adapter_machine::{FoundPlugin, discover};
 pub use adapter_protocol::plugin::NODE_NAME;
+pub use authority::use_clock;
 pub use authority::{Authority, AuthorityError, ClientCertificate, NewCertificate, PASS_DAYS_MAX};
 pub use config::{ImageSpec, Launch, Limits, PluginSpec, ProgramSpec, Timing, Versions, is_name};
+pub use copies::{CopyEvidence, CopyGuard, Lineage, RefusedCopy};
 pub use engine::ContainersConfig;
 pub use listener::{ListenerView, OpenListenerError};
 pub use plugins::{AddPluginError, HostConfig, PLUGINS_MAX, PluginHost, UnknownPlugin};
@@ -70,12 +72,5 @@ pub use privileged::restrict_config;
 pub use remote::{NOT_STARTED, PluginAdapter};
 pub use unit::SwapError;
 pub use view::{InstanceView, PluginState, PluginView};
+pub use workers::WorkerSettings;
 pub use workers::{WORKER_POOL, WORKERS_MAX};
-
-/// No API: it may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::authority::use_clock;
-    pub use crate::copies::{CopyEvidence, CopyGuard, Lineage, RefusedCopy};
-    pub use crate::workers::WorkerSettings;
-}

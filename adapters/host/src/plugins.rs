@@ -1,6 +1,6 @@
 //! All plugins of a node.
 
-pub use adapter_contract::internal::{PLUGINS_MAX, UnknownPlugin};
+pub use adapter_contract::{PLUGINS_MAX, UnknownPlugin};
 
 use crate::authority::Authority;
 use crate::config::{Launch, PluginSpec, Timing, Versions, is_name};
@@ -17,7 +17,7 @@ use crate::view::PluginView;
 use adapter_contract::contract::{Adapter as _, RunEvent};
 use adapter_contract::sync::lock;
 use adapter_contract::vault::Vault;
-use adapter_machine::internal::{FoundPlugin, discover};
+use adapter_machine::{FoundPlugin, discover};
 use adapter_protocol::failover::Announcement;
 use adapter_runner::RunnerGateway;
 use cpi::resource::{ChipModel, PoolSpec};
@@ -210,21 +210,9 @@ impl PluginHost {
         self.listener.as_ref().map(PluginListener::address)
     }
 
-    /// The name of [`Self::listener_address`] in release 0.1.0.
-    #[deprecated(note = "renamed to `listener_address`")]
-    pub fn door_address(&self) -> Option<SocketAddr> {
-        self.listener_address()
-    }
-
     /// The plugin listener's connection statistics.
     pub fn listener_stats(&self) -> Option<ListenerView> {
         self.listener.as_ref().map(PluginListener::view)
-    }
-
-    /// The name of [`Self::listener_stats`] in release 0.1.0.
-    #[deprecated(note = "renamed to `listener_stats`")]
-    pub fn door(&self) -> Option<ListenerView> {
-        self.listener_stats()
     }
 
     /// Adds a plugin, at any time. Its processes start on the first call or with [`Self::start`].
@@ -339,12 +327,6 @@ impl PluginHost {
     /// Returns each plugin's last known health, without calling any plugin.
     pub fn last_health(&self) -> BTreeMap<String, Result<(), String>> {
         lock(&self.units).iter().map(|(name, unit)| (name.clone(), unit.last_health())).collect()
-    }
-
-    /// The name of [`Self::last_health`] in release 0.1.0.
-    #[deprecated(note = "renamed to `last_health`")]
-    pub fn standing(&self) -> BTreeMap<String, Result<(), String>> {
-        self.last_health()
     }
 
     /// All plugins.

@@ -1,7 +1,7 @@
 //! Makes the private copy of a plugin program that the host executes, hashing it while copying.
 
 use crate::config::ProgramSpec;
-use adapter_machine::internal::{copy_and_hash, hash};
+use adapter_machine::{copy_and_hash, hash};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;

@@ -236,7 +236,7 @@ impl Adapter for PluginAdapter {
         if !lacking.is_empty() {
             return Err(AdapterError::unsupported(&format!("use {}", lacking.join(", "))));
         }
-        adapter_contract::internal::check_shared_folder(&request, self.job_features())?;
+        adapter_contract::check_shared_folder(&request, self.job_features())?;
         if !can.gangs {
             on_one_server(&request)?;
         }
@@ -291,7 +291,7 @@ impl Adapter for PluginAdapter {
         Ok(status.filter(|_| self.unit.runners().is_none()).map(|status| self.with_local_outputs(status)))
     }
 
-    fn verdict(&self, key: RunKey) -> Option<consensus_gang::internal::Verdict> {
+    fn verdict(&self, key: RunKey) -> Option<consensus_gang::Verdict> {
         self.gateway_view(&key)?.0.verdict(&key)
     }
 

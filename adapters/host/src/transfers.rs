@@ -9,7 +9,7 @@ use adapter_contract::contract::{AdapterError, OutputFound, RunEnd, RunEvent, Ru
 use adapter_contract::job::CheckpointFound;
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
-use adapter_files::cache::internal::InputReader;
+use adapter_files::cache::InputReader;
 use adapter_files::space::{Claim, Ledger};
 use adapter_protocol::wire::{FILE_PIECE_BYTES_MAX, proto};
 use cpi::ids::ContentDigest;

@@ -9,7 +9,7 @@ use crate::plugins::{PluginHost, UnknownPlugin};
 use crate::remote::PluginAdapter;
 use adapter_contract::contract::{Adapter as _, RunEvent, RunKey};
 use adapter_contract::sync::lock;
-use adapter_machine::internal::SandboxOptions;
+use adapter_machine::SandboxOptions;
 use adapter_protocol::wire::proto;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -49,7 +49,6 @@ impl From<SandboxOptions> for WorkerSettings {
 
 impl PluginHost {
     /// Applies to workers that are added afterwards. A worker reads its settings once after it starts.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_worker_settings(mut self, settings: WorkerSettings) -> Self {
         self.worker_settings = settings;
@@ -62,7 +61,6 @@ impl PluginHost {
     }
 
     /// Like [`Self::add_worker`], and refuses the copies of its folder that `lineage` gives away.
-    #[doc(hidden)]
     pub fn add_known_worker(&self, name: &str, lineage: Lineage, events: broadcast::Sender<RunEvent>) -> PluginAdapter {
         let spec = PluginSpec {
             name: worker_plugin(name),
@@ -108,7 +106,6 @@ impl PluginHost {
 
 impl PluginAdapter {
     /// What tells a worker from the copies of its folder.
-    #[doc(hidden)]
     pub fn copies(&self) -> &CopyGuard {
         &self.unit.copies
     }

@@ -1,7 +1,7 @@
 //! What the cluster did to a pod, where the `state` rule sees only a failed container. It applies to every rule file.
 
 use crate::facts::PodFacts;
-use adapter_contract::internal::is_manifest_refusal;
+use adapter_contract::is_manifest_refusal;
 use cpi::reason::{Reason, ReasonCode};
 
 /// `EX_TEMPFAIL`, with which the runner and its download exit if they get nothing from the gateway.

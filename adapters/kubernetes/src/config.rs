@@ -3,9 +3,9 @@
 use crate::client::{Authority, ClusterAccess};
 use crate::credentials::CredentialSource;
 use crate::overlay;
+use adapter_contract::Fabric;
 use adapter_contract::chips::ChipNames;
 use adapter_contract::contract::AdapterError;
-use adapter_contract::internal::Fabric;
 use cpi::reason::ReasonCode;
 use cpi::resource::PoolSpec;
 use serde::Deserialize;

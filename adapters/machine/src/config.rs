@@ -73,7 +73,6 @@ impl LocalConfig {
 /// Further settings of the `local` backend. Start from `default()`, because fields may be added.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LocalOptions {
     /// The network of each pool's runs, by pool name. Default [`Network::Host`].
     pub networks: BTreeMap<String, Network>,
@@ -87,18 +86,14 @@ pub struct LocalOptions {
     /// How container images are pulled. Default: tasks with an image are refused.
     pub images: ImageOptions,
     /// Set outside the node's process.
-    #[doc(hidden)]
     pub plugin_mounts: Option<PluginMounts>,
     /// A folder that all workers of a pool have in common, for tasks' shared folders.
-    #[doc(hidden)]
     pub shared_dir: Option<PathBuf>,
     /// The system call filter, and what the `outbound` network closes.
-    #[doc(hidden)]
     pub sandbox: SandboxOptions,
 }
 
 impl LocalOptions {
-    #[doc(hidden)]
     pub fn network_of(&self, pool: &str) -> Network {
         self.networks.get(pool).copied().unwrap_or_default()
     }

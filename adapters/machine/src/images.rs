@@ -16,7 +16,6 @@ const VARIABLES: [&str; 9] =
 /// How the `local` backend gets container images. Start from `default()`, which runs none.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ImageOptions {
     /// `auto`, `off`, `podman`, `docker`, or the absolute path of such a program.
     pub engine: String,
@@ -29,7 +28,6 @@ pub struct ImageOptions {
     /// The pools that run tasks with `user: root`.
     pub root_pools: BTreeSet<String>,
     /// The program that `engine` names; set when the backend opens.
-    #[doc(hidden)]
     pub found: Option<Engine>,
 }
 
@@ -48,7 +46,6 @@ impl Default for ImageOptions {
 
 impl ImageOptions {
     /// Refuses `user: root` unless the run's pool allows it and the backend's `features` include it.
-    #[doc(hidden)]
     pub fn admit_user(&self, request: &RunRequest, features: JobFeatures) -> Result<(), AdapterError> {
         let is_allowed = self.root_pools.contains(&request.pool) && features.contains(JobFeatures::ROOT);
         if is_allowed || !request.env.contains_key(USER_VARIABLE) {

@@ -14,20 +14,16 @@ mod sandbox;
 mod schedule;
 mod warning;
 
-/// Plumbing between Causeway's crates. This is no API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::accelerators::{
-        AcceleratorOptions, Accelerators, ChipReader, ChipReading, ChipsFile, DeviceOptions, Grant, cdi_device_names,
-        cgroup, tool, visibility,
-    };
-    pub use crate::config::{LocalConfig, LocalOptions, PluginMounts, UidRange};
-    pub use crate::discover::{FoundPlugin, discover};
-    pub use crate::images::{Engine, ImageOptions};
-    pub use crate::links::{Links, RdmaPort};
-    pub use crate::network::{NFT, Network, SLIRP, program};
-    pub use crate::program::{copy_and_hash, hash};
-    pub use crate::sandbox::{Destination, InvalidDestination, SandboxOptions};
-    pub use crate::schedule::Schedule;
-    pub use crate::warning::Warning;
-}
+pub use accelerators::{
+    AcceleratorOptions, Accelerators, ChipReader, ChipReading, ChipsFile, DeviceOptions, Grant, cdi_device_names,
+    cgroup, tool, visibility,
+};
+pub use config::{LocalConfig, LocalOptions, PluginMounts, UidRange};
+pub use discover::{FoundPlugin, discover};
+pub use images::{Engine, ImageOptions};
+pub use links::{Links, RdmaPort};
+pub use network::{NFT, Network, SLIRP, program};
+pub use program::{copy_and_hash, hash};
+pub use sandbox::{Destination, InvalidDestination, SandboxOptions};
+pub use schedule::Schedule;
+pub use warning::Warning;

@@ -1,6 +1,6 @@
 //! The state of a machine's network interfaces and RDMA ports.
 
-use adapter_contract::internal::Fabric;
+use adapter_contract::Fabric;
 use nix::net::if_::InterfaceFlags;
 use std::net::IpAddr;
 use std::path::Path;

@@ -40,7 +40,6 @@ impl Network {
     }
 
     /// Checks that this machine has the programs and devices that this network needs.
-    #[doc(hidden)]
     pub fn missing(self) -> Option<Warning> {
         if self != Self::Outbound {
             return None;
@@ -70,7 +69,6 @@ impl Network {
     }
 
     /// Returns a warning if the runs of `pool` would reach nothing, because this machine or its resolver has only IPv6.
-    #[doc(hidden)]
     pub fn check_ipv4(self, pool: &str) -> Option<Warning> {
         if self != Self::Outbound {
             return None;
@@ -100,7 +98,6 @@ impl Network {
     }
 
     /// The warning that `pool` refuses runs because of `cause`.
-    #[doc(hidden)]
     pub fn refusal(self, pool: &str, cause: &Warning) -> Warning {
         let problem = format!("pool {pool} has network = \"{}\" and refuses runs: {}", self.as_str(), cause.problem);
         Warning::new(problem, &cause.fix)

@@ -12,7 +12,6 @@ pub struct Warning {
 }
 
 impl Warning {
-    #[doc(hidden)]
     pub fn new(problem: impl Into<String>, fix: impl Into<String>) -> Self {
         Self { problem: problem.into(), fix: fix.into() }
     }

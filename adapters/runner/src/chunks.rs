@@ -92,7 +92,6 @@ impl Inner {
 
 impl RunnerGateway {
     /// Lets a run's ranks call `store`, for as long as the caller keeps it.
-    #[doc(hidden)]
     pub fn attach_store(&self, key: RunKey, store: &Arc<dyn StoreLink>) {
         let mut stores = lock(&self.inner.stores);
         if stores.len().is_power_of_two() {

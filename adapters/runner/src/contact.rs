@@ -3,7 +3,7 @@
 //! A gang needs no such evidence: unless all of its ranks are cut off, it has its own.
 
 use crate::inner::Inner;
-use adapter_contract::internal::steady_ms;
+use adapter_contract::steady_ms;
 use adapter_contract::sync::lock;
 use std::collections::BTreeSet;
 use std::time::Instant;

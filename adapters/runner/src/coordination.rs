@@ -4,9 +4,9 @@ use crate::gang::Gang;
 use crate::gateway::{RunnerGateway, disk};
 use crate::inner::Inner;
 use adapter_contract::contract::{AdapterError, RunEnd, RunKey, RunState};
-use adapter_contract::internal::{judged_end, steady_ms};
 use adapter_contract::sync::lock;
-use consensus_gang::internal::{JobEnd, JobState, Stage, Verdict};
+use adapter_contract::{judged_end, steady_ms};
+use consensus_gang::{JobEnd, JobState, Stage, Verdict};
 use cpi::reason::{Reason, ReasonCode};
 use std::collections::BTreeMap;
 use std::io;
@@ -122,7 +122,6 @@ impl Inner {
 
 impl RunnerGateway {
     /// Reports the state of a run's job on its platform; `None` if the platform does not know it. Blocks on the disk.
-    #[doc(hidden)]
     pub fn report_job(&self, key: &RunKey, state: Option<RunState>) -> Result<(), AdapterError> {
         let mut is_over = false;
         self.inner.coordinate(key, |gang| {
@@ -145,7 +144,6 @@ impl RunnerGateway {
     }
 
     /// Whether the runners' reports leave something open that the platform may know.
-    #[doc(hidden)]
     pub fn needs_job_state(&self, key: &RunKey) -> bool {
         lock(&self.inner.runs).get(key).is_some_and(|run| {
             let coordinator = &run.gang.coordinator;
@@ -159,7 +157,6 @@ impl RunnerGateway {
     }
 
     /// Whether the job of an ended run would stay on its platform, because it was requeued or some runner never reported.
-    #[doc(hidden)]
     pub fn leaves_job(&self, key: &RunKey) -> bool {
         lock(&self.inner.runs).get(key).is_some_and(|run| {
             let ranks = &run.gang.ranks;
@@ -171,7 +168,6 @@ impl RunnerGateway {
     }
 
     /// The cause of a run's end.
-    #[doc(hidden)]
     pub fn verdict(&self, key: &RunKey) -> Option<Verdict> {
         lock(&self.inner.runs).get(key)?.gang.coordinator.verdict()
     }

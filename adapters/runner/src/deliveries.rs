@@ -63,7 +63,6 @@ impl Inner {
 impl RunnerGateway {
     /// Waits until a rank has sent the chunks of `part`. A rank that ends skips to its last checkpoint, so the store
     /// must still check that it has them.
-    #[doc(hidden)]
     pub async fn deliver(&self, key: RunKey, part: Part) -> Result<(), AdapterError> {
         // Outputs, and the checkpoints of a run on one server, arrive before their descriptors.
         let PartName::Checkpoint(sequence) = part.name else { return Ok(()) };

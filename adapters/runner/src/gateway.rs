@@ -19,9 +19,9 @@ use crate::tunnels::TunnelService;
 use crate::{MESSAGE_BYTES_MAX, proto, token};
 use adapter_contract::chunks::STORE_MESSAGE_BYTES_MAX;
 use adapter_contract::contract::{AdapterError, LogChunk, LogStream, RunEnd, RunEvent, RunKey, RunRequest, RunState};
-use adapter_contract::internal::steady_ms;
 use adapter_contract::job::RunOptions;
 use adapter_contract::run_key::name_of;
+use adapter_contract::steady_ms;
 use adapter_contract::sync::lock;
 use adapter_contract::ticket::RunnerTicket;
 use adapter_files::log::{self, Part};
@@ -75,7 +75,6 @@ impl Drop for RunnerGateway {
 
 impl RunnerGateway {
     /// Stops listening, as dropping it does.
-    #[doc(hidden)]
     pub fn close(&self) {
         self.inner.stop.cancel();
     }
@@ -412,7 +411,7 @@ pub(crate) fn disk(error: &io::Error) -> AdapterError {
 mod tests {
     use super::*;
     use crate::record::request_for_test;
-    use consensus_gang::internal::{Journal, Policy};
+    use consensus_gang::{Journal, Policy};
 
     #[tokio::test]
     async fn a_second_accept_writes_the_record_if_the_first_fails() {

@@ -3,7 +3,7 @@
 use crate::gateway::RunnerGateway;
 use crate::record::GatewayRecord;
 use adapter_contract::contract::{AdapterError, RunKey, RunRequest, RunState};
-use adapter_contract::internal::has_shared_folder;
+use adapter_contract::has_shared_folder;
 use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::sync::lock;
 use adapter_files::log::gang::join_progress;

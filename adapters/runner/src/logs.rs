@@ -40,7 +40,6 @@ pub(super) fn read_logs(
 
 impl RunnerGateway {
     /// Reads a log of one rank, or without `stream` its time index.
-    #[doc(hidden)]
     pub fn rank_log(
         &self,
         key: &RunKey,
@@ -63,7 +62,6 @@ impl RunnerGateway {
     }
 
     /// Whether one of the run's runners is out of contact, or is sending files.
-    #[doc(hidden)]
     pub fn is_silence_expected(&self, key: &RunKey) -> bool {
         let runs = lock(&self.inner.runs);
         let mut active = runs.get(key).into_iter().flat_map(|run| &run.gang.ranks).filter(|rank| rank.end.is_none());

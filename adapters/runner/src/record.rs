@@ -21,7 +21,7 @@ use adapter_contract::job::RunOptions;
 use adapter_contract::run_key::{key_of, name_of};
 use adapter_files::log::{self, Part};
 use adapter_files::mirror;
-use consensus_gang::internal::Journal;
+use consensus_gang::Journal;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};

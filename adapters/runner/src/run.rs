@@ -4,9 +4,9 @@ use crate::config::GatewayConfig;
 use crate::gang::{Gang, new_journal};
 use crate::record::Found;
 use adapter_contract::contract::RunState;
-use adapter_contract::internal::steady_ms;
 use adapter_contract::job::RunSecrets;
-use consensus_gang::internal::{JobState, RankReport, Stage};
+use adapter_contract::steady_ms;
+use consensus_gang::{JobState, RankReport, Stage};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tokio::sync::watch;
@@ -116,7 +116,7 @@ impl Run {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_gang::internal::{Journal, Policy};
+    use consensus_gang::{Journal, Policy};
 
     #[test]
     fn a_frozen_gang_does_not_resume_by_losing_a_rank() {

@@ -1,7 +1,7 @@
 //! The fake backend as a plugin. `--protocol 1` restricts it to that protocol version, and `--version 2.0` sets the
 //! version it reports.
 
-use adapters::fake::FakeBackend;
+use adapter_builtin::fake::FakeBackend;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -28,5 +28,5 @@ fn main() -> ExitCode {
             }
         }
     }
-    adapters::plugin::main_with(backend, rest)
+    adapter_protocol::plugin::main_with(backend, rest)
 }

@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    adapters::plugin::main(adapters::kubernetes::KubernetesBackend)
+    adapter_protocol::plugin::main(adapter_kubernetes::KubernetesBackend)
 }

@@ -1,6 +1,6 @@
 //! The `local` backend as a plugin. With `run-supervisor FOLDER`, acts as the supervisor of its runs instead.
 
-use adapters::local::{LocalBackend, supervisor};
+use adapter_builtin::local::{LocalBackend, supervisor};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -8,6 +8,6 @@ fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     match (arguments.next(), arguments.next()) {
         (Some(verb), Some(folder)) if verb == "run-supervisor" => supervisor::main(Path::new(&folder)),
-        _ => adapters::plugin::main(LocalBackend),
+        _ => adapter_protocol::plugin::main(LocalBackend),
     }
 }

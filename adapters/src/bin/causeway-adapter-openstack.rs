@@ -1,8 +1,8 @@
 //! The `openstack` backend as a plugin.
 
-use adapters::openstack::OpenStackBackend;
+use adapter_platforms::openstack::OpenStackBackend;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    adapters::plugin::main(OpenStackBackend)
+    adapter_protocol::plugin::main(OpenStackBackend)
 }

@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    adapters::plugin::main(adapters::rest::RestBackend)
+    adapter_protocol::plugin::main(adapter_platforms::rest::RestBackend)
 }

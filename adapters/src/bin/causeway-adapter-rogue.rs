@@ -1,9 +1,9 @@
 //! A plugin that misbehaves on request, for testing the plugin host: `causeway-adapter-rogue KIND`.
 
-use adapters::contract::{Adapter, AdapterError};
-use adapters::fake::{FakeAdapter, FakeBackend};
-use adapters::plugin::{Backend, service};
-use adapters::wire::{MESSAGE_BYTES_MAX, SOCKET_VARIABLE, proto};
+use adapter_builtin::fake::{FakeAdapter, FakeBackend};
+use adapter_contract::contract::{Adapter, AdapterError};
+use adapter_protocol::plugin::{Backend, service};
+use adapter_protocol::wire::{MESSAGE_BYTES_MAX, SOCKET_VARIABLE, proto};
 use async_trait::async_trait;
 use cpi::resource::PoolSpec;
 use std::io::Read as _;
@@ -159,6 +159,6 @@ fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         },
-        kind => adapters::plugin::main_with(Rogue(kind.to_owned()), []),
+        kind => adapter_protocol::plugin::main_with(Rogue(kind.to_owned()), []),
     }
 }

@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    adapters::plugin::main(adapters::vmware::VmwareBackend)
+    adapter_protocol::plugin::main(adapter_platforms::vmware::VmwareBackend)
 }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     match std::env::args_os().nth(1) {
         Some(flag) if flag == "--version" => {
-            println!("{}", adapter_builtin::internal::SUPERVISOR_VERSION);
+            println!("{}", adapter_builtin::SUPERVISOR_VERSION);
             ExitCode::SUCCESS
         }
         Some(runs_dir) if !runs_dir.as_encoded_bytes().starts_with(b"-") => {

@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    adapters::runner::program::main()
+    adapter_runner::program::main()
 }

@@ -6,7 +6,7 @@
 //!     --exceptions adapters/conformance-exceptions.toml
 //! ```
 
-use adapters::conformance::results::{BackendResults, Exceptions, RESULTS_FORMAT, complaints, into_page};
+use adapter_host::conformance::results::{BackendResults, Exceptions, RESULTS_FORMAT, complaints, into_page};
 use anyhow::{Context as _, bail};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

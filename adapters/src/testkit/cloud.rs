@@ -4,7 +4,6 @@
 mod nova;
 mod placement;
 
-pub use crate::compat::testkit_cloud::*;
 pub use nova::flavour;
 pub use placement::SimulatedDevice;
 

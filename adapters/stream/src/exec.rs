@@ -15,7 +15,6 @@ const HEADER_BYTES: usize = 5;
 /// The command to start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Start {
     /// The program and its arguments. Empty for a shell.
     pub command: Vec<String>,
@@ -29,7 +28,6 @@ pub struct Start {
 
 /// A message between a client and its command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Frame {
     /// Kind 0. An empty payload closes the input.
     Stdin(Bytes),
@@ -49,7 +47,6 @@ pub enum Frame {
 
 /// Encodes and decodes frames. Frames of unknown kinds are skipped.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct FrameCodec {}
 
 impl Encoder<Frame> for FrameCodec {

@@ -13,7 +13,6 @@ const MESSAGE_BYTES_MAX: usize = 16 << 10;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A message with its length.
-#[doc(hidden)]
 pub fn encode(message: &impl Serialize) -> io::Result<Vec<u8>> {
     let json = serde_json::to_vec(message).map_err(io::Error::other)?;
     if json.len() > MESSAGE_BYTES_MAX {

@@ -13,8 +13,6 @@ mod carrier;
 mod channel;
 pub mod exec;
 pub mod handshake;
-#[doc(hidden)]
-pub mod internal;
 mod pieces;
 mod pipelined;
 mod splice;
@@ -25,9 +23,13 @@ pub use splice::splice;
 
 use serde::{Deserialize, Serialize};
 
+/// Why a replica on several servers has not.
+pub const RANKS_SHARE_NETWORK: &str = "its ranks must reach each other";
+/// A virtual file of the entry server. It holds that cause, or is empty. A release before 0.4.0 does not find it.
+pub const SHARED_NETWORK_FILE: &str = "/proc/causeway/shared-network";
+
 /// The entries of a folder in a run, as the target `Folder` sends them.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Listing {
     /// The folder's absolute path in the run.
     pub path: String,
@@ -39,7 +41,6 @@ pub struct Listing {
 
 /// An entry of a [`Listing`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ListingEntry {
     /// Its name in the folder.
     pub name: String,

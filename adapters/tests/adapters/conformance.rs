@@ -1,9 +1,9 @@
 //! Runs the conformance suite on the `local` and `fake` backends, both in-process and as plugins.
 
 use crate::common;
-use adapters::conformance::{self, Behaviour, CaseResult, Disturbances, Options, Pace, programs};
-use adapters::fake::FakeAdapter;
-use adapters::host::{HostConfig, Limits, PluginHost, PluginSpec, ProgramSpec, Timing};
+use adapter_builtin::fake::FakeAdapter;
+use adapter_host::conformance::{Behaviour, CaseResult, Disturbances, Options, Pace, programs};
+use adapter_host::{HostConfig, Limits, PluginHost, PluginSpec, ProgramSpec, Timing, conformance};
 use cpi::resource::{ChipKind, ChipModel, PoolSpec};
 use futures::FutureExt as _;
 use std::path::{Path, PathBuf};
@@ -86,7 +86,7 @@ fn plugin(name: &str, program: &str, config: serde_json::Value) -> PluginSpec {
         launch: ProgramSpec {
             path: PathBuf::from(program),
             args: Vec::new(),
-            sha256: adapter_machine::internal::hash(program.as_ref()).expect("the program"),
+            sha256: adapter_machine::hash(program.as_ref()).expect("the program"),
         }
         .into(),
         config,
@@ -101,7 +101,7 @@ async fn local_conforms() {
     let dir = tempfile::tempdir().expect("a folder");
     let mut config = common::config(&dir.path().join("runs"));
     config.pools = vec![pool("local")];
-    let adapter = adapters::local::LocalAdapter::new(config).await.expect("the backend opens");
+    let adapter = adapter_builtin::local::LocalAdapter::new(config).await.expect("the backend opens");
     let results = conformance::run(&adapter, &real()).await;
     report(&results);
     assert!(results.iter().any(|result| result.case == "folders_are_unpacked_and_returned" && result.offered));

@@ -3,11 +3,11 @@
 
 use crate::common;
 use crate::common::{TIMEOUT, pool, request};
-use adapters::conformance::{self, Disturbances, Options, programs};
-use adapters::contract::Adapter as _;
-use adapters::host::{
+use adapter_contract::contract::Adapter as _;
+use adapter_host::conformance::{Disturbances, Options, programs};
+use adapter_host::{
     ContainersConfig, HostConfig, ImageSpec, Limits, PluginAdapter, PluginHost, PluginSpec, PluginState, SwapError,
-    Timing,
+    Timing, conformance,
 };
 use cpi::resource::{ChipKind, ChipModel};
 use std::path::{Path, PathBuf};

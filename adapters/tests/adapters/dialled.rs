@@ -3,13 +3,13 @@
 mod takeover;
 
 use crate::common::{TIMEOUT, pool, request};
-use adapters::conformance::{self, Options, programs};
-use adapters::contract::{Adapter as _, RunState};
-use adapters::host::{
+use adapter_contract::contract::{Adapter as _, RunState};
+use adapter_contract::vault::{Secret, Vault};
+use adapter_host::conformance::{Options, programs};
+use adapter_host::{
     Authority, HostConfig, Launch, Limits, NewCertificate, PluginAdapter, PluginHost, PluginSpec, PluginView,
-    SwapError, Timing,
+    SwapError, Timing, conformance,
 };
-use adapters::vault::{Secret, Vault};
 use cpi::ids::ContentDigest;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;

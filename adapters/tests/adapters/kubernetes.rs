@@ -4,11 +4,11 @@
 mod outages;
 
 use crate::common;
+use adapter_contract::contract::{Adapter as _, RunRequest, RunVolume};
+use adapter_contract::vault::{Secret, Vault};
 use adapter_contract::volume::{VOLUME_IDS_VARIABLE, VolumeAction, VolumeRequest};
-use adapters::contract::{Adapter as _, RunRequest, RunVolume};
-use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
-use adapters::runner::{GatewayConfig, RunnerGateway};
-use adapters::vault::{Secret, Vault};
+use adapter_host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
+use adapter_runner::{GatewayConfig, RunnerGateway};
 use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
 use cpi::resource::VolumePlace;
@@ -195,7 +195,7 @@ async fn plugin(url: &str, more: Value) -> Setting {
         launch: ProgramSpec {
             path: PathBuf::from(PLUGIN),
             args: Vec::new(),
-            sha256: adapter_machine::internal::hash(PLUGIN.as_ref()).unwrap(),
+            sha256: adapter_machine::hash(PLUGIN.as_ref()).unwrap(),
         }
         .into(),
         config,

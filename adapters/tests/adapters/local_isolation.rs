@@ -1,7 +1,7 @@
 //! An untrusted task cannot read the node's or another run's files, or reach the node's processes.
 
 use crate::common::{end, open, request, run};
-use adapters::contract::{Adapter as _, LogStream};
+use adapter_contract::contract::{Adapter as _, LogStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
@@ -77,7 +77,7 @@ async fn an_output_that_links_to_a_key_is_rejected() {
     let adapter = open(&dir.path().join("runs")).await;
     let [key, _] = secrets(dir.path(), 0o600);
     let mut wanted = request(&["sh", "-c", "ln -s \"$0\" out", &key.display().to_string()]);
-    wanted.outputs = vec![adapters::contract::RunOutput { path: "out".to_owned(), optional: false }];
+    wanted.outputs = vec![adapter_contract::contract::RunOutput { path: "out".to_owned(), optional: false }];
     let ended = run(&adapter, wanted).await;
     assert!(ended.outputs.is_empty());
     assert_eq!(ended.reason.unwrap().code, cpi::reason::ReasonCode::UnsafePath);

@@ -2,22 +2,22 @@
 
 use crate::common;
 use crate::common::{end, is, open, request, run};
-use adapters::contract::{Adapter as _, LogStream, RunInput, RunOutput, RunState, RunVolume};
-use adapters::local::LocalAdapter;
+use adapter_builtin::local::LocalAdapter;
+use adapter_contract::contract::{Adapter as _, LogStream, RunInput, RunOutput, RunState, RunVolume};
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use futures::FutureExt as _;
 use std::path::Path;
 
-fn code(end: &adapters::contract::RunEnd) -> Option<ReasonCode> {
+fn code(end: &adapter_contract::contract::RunEnd) -> Option<ReasonCode> {
     end.reason.as_ref().map(|reason| reason.code)
 }
 
-fn shell(script: &str) -> adapters::contract::RunRequest {
+fn shell(script: &str) -> adapter_contract::contract::RunRequest {
     request(&["sh", "-c", script])
 }
 
-async fn log(adapter: &LocalAdapter, key: adapters::contract::RunKey) -> String {
+async fn log(adapter: &LocalAdapter, key: adapter_contract::contract::RunKey) -> String {
     let chunk = adapter.logs(key, LogStream::Stdout, 0, 1 << 20).await.expect("a log");
     String::from_utf8_lossy(&chunk.bytes).into_owned()
 }

@@ -3,8 +3,8 @@
 mod machine;
 
 use crate::common::{end, request, run};
-use adapters::contract::{Adapter as _, RunOutput};
-use adapters::local::Network;
+use adapter_builtin::local::Network;
+use adapter_contract::contract::{Adapter as _, RunOutput};
 use cpi::reason::ReasonCode;
 use machine::{Machine, OTHER_MACHINE, OWN_ADDRESS, User, on_machine, python, shell};
 use nix::mount::{MsFlags, mount};

@@ -5,12 +5,12 @@ mod outages;
 mod sizing;
 
 use crate::common;
-use adapters::contract::{Adapter as _, AdapterError, AdapterHealth, RunKey, RunRequest, RunState, RunVolume};
-use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
-use adapters::resources::{InventoryEvent, ProvisionRequest, ResourceState, ResourceTag, Server};
-use adapters::runner::{GatewayConfig, RunnerGateway};
+use adapter_contract::contract::{Adapter as _, AdapterError, AdapterHealth, RunKey, RunRequest, RunState, RunVolume};
+use adapter_contract::resources::{InventoryEvent, ProvisionRequest, ResourceState, ResourceTag, Server};
+use adapter_contract::vault::{Secret, Vault};
+use adapter_host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
+use adapter_runner::{GatewayConfig, RunnerGateway};
 use adapters::testkit::cloud::{Fault, PROJECT, SimulatedCloud, SimulatedHost, State, flavour};
-use adapters::vault::{Secret, Vault};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Quantity, VolumePlace};
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ fn add(host: &PluginHost, url: &str, more: Value) -> PluginAdapter {
         launch: ProgramSpec {
             path: PathBuf::from(PLUGIN),
             args: Vec::new(),
-            sha256: adapter_machine::internal::hash(PLUGIN.as_ref()).unwrap(),
+            sha256: adapter_machine::hash(PLUGIN.as_ref()).unwrap(),
         }
         .into(),
         config,

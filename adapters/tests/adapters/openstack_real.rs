@@ -3,13 +3,13 @@
 mod ordinary_cloud;
 
 use crate::common;
-use adapters::conformance::results::{BackendResults, Exceptions};
-use adapters::conformance::{self, Behaviour, Disturbances, Options, Pace};
-use adapters::contract::{Adapter as _, RunKey};
-use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
-use adapters::resources::{InventoryEvent, ProvisionRequest, Resource, ResourceState, ResourceTag, VolumeNeed};
-use adapters::runner::{GatewayConfig, RunnerGateway};
-use adapters::vault::{Secret, Vault};
+use adapter_contract::contract::{Adapter as _, RunKey};
+use adapter_contract::resources::{InventoryEvent, ProvisionRequest, Resource, ResourceState, ResourceTag, VolumeNeed};
+use adapter_contract::vault::{Secret, Vault};
+use adapter_host::conformance::results::{BackendResults, Exceptions};
+use adapter_host::conformance::{Behaviour, Disturbances, Options, Pace};
+use adapter_host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing, conformance};
+use adapter_runner::{GatewayConfig, RunnerGateway};
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::resource::{ChipKind, PoolSpec, Quantity};
 use futures::FutureExt as _;

@@ -1,9 +1,9 @@
 //! The plugin host with real plugin processes that start, exit and misbehave.
 
 use crate::common::{pool, request};
-use adapters::contract::{Adapter as _, AdapterError, LogStream, RunEnd, RunRequest, RunState};
-use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, PluginState, ProgramSpec, Timing};
-use adapters::vault::{Secret, Vault};
+use adapter_contract::contract::{Adapter as _, AdapterError, LogStream, RunEnd, RunRequest, RunState};
+use adapter_contract::vault::{Secret, Vault};
+use adapter_host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, PluginState, ProgramSpec, Timing};
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use cpi::resource::{ChipKind, ChipModel};
@@ -62,7 +62,7 @@ fn program(path: &str, args: &[&str]) -> ProgramSpec {
     ProgramSpec {
         path: PathBuf::from(path),
         args: args.iter().map(|arg| (*arg).to_owned()).collect(),
-        sha256: adapter_machine::internal::hash(path.as_ref()).unwrap(),
+        sha256: adapter_machine::hash(path.as_ref()).unwrap(),
     }
 }
 
@@ -107,7 +107,7 @@ impl Bench {
         self.host.show(name).unwrap().history.join("\n")
     }
 
-    async fn wait(&self, name: &str, what: &str, holds: impl Fn(&adapters::host::PluginView) -> bool) {
+    async fn wait(&self, name: &str, what: &str, holds: impl Fn(&adapter_host::PluginView) -> bool) {
         timing::until!(holds(&self.host.show(name).unwrap()), "{what}; history:\n{}", self.history(name));
     }
 }
@@ -139,7 +139,7 @@ async fn the_older_protocol_is_served() {
     let status = old.submit(wanted.clone()).await.unwrap();
     assert!(matches!(status.state, RunState::Ended(_)), "{status:?}");
     assert_eq!(bench.host.show("fake").unwrap().instances[0].protocol, 1);
-    assert_eq!(old.capabilities(), adapters::resources::Capabilities::default());
+    assert_eq!(old.capabilities(), adapter_contract::resources::Capabilities::default());
     let refused = old.unreserve(wanted.key).await.unwrap_err();
     assert_eq!(refused.reason.code, ReasonCode::BackendUnsupported);
     assert_eq!(old.servers(false).await.unwrap_err().reason.code, ReasonCode::BackendUnsupported);

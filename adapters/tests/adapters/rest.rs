@@ -6,9 +6,10 @@ mod outages;
 use crate::common;
 use crate::common::TIMEOUT;
 use crate::orchard::{CLIENT_SECRET, Faults, Site, rules_file, shell};
-use adapters::conformance::{self, Behaviour, Disturbances, Options};
-use adapters::contract::{Adapter as _, AdapterError, LogStream, RunInput, RunOutput};
-use adapters::vault::Secret;
+use adapter_contract::contract::{Adapter as _, AdapterError, LogStream, RunInput, RunOutput};
+use adapter_contract::vault::Secret;
+use adapter_host::conformance;
+use adapter_host::conformance::{Behaviour, Disturbances, Options};
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use cpi::resource::{ChipKind, ChipModel, PoolSpec};
@@ -84,7 +85,7 @@ async fn conforms(site: &Site, platform: Option<&str>) {
             std::future::ready(()).boxed()
         })),
         lose: Some(Box::new(move |key| {
-            losing.lose(&format!("causeway-{}", adapters::runner::name_of(&key)));
+            losing.lose(&format!("causeway-{}", adapter_contract::run_key::name_of(&key)));
             std::future::ready(()).boxed()
         })),
         ..Disturbances::of_process(&site.host, "orchard")

@@ -11,9 +11,8 @@ mod streamed;
 mod takeover;
 
 use crate::common;
-use adapters::contract::RunInput;
-use adapters::contract::{LogStream, RunEnd, RunKey, RunOutput, RunRequest, RunState, RunVolume};
-use adapters::runner::{GatewayConfig, GatewayTls, RunnerGateway};
+use adapter_contract::contract::{LogStream, RunEnd, RunInput, RunKey, RunOutput, RunRequest, RunState, RunVolume};
+use adapter_runner::{GatewayConfig, GatewayTls, RunnerGateway};
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use std::path::Path;
@@ -183,7 +182,7 @@ async fn the_gateway_may_restart_while_the_command_runs() {
 async fn files_left_by_a_power_cut_do_not_block_a_run() {
     let dir = tempfile::tempdir().expect("a folder");
     let asked = request(&["true"]);
-    let half = dir.path().join("desk").join(adapters::runner::name_of(&asked.key));
+    let half = dir.path().join("desk").join(adapter_contract::run_key::name_of(&asked.key));
     std::fs::create_dir_all(&half).expect("made");
     std::fs::write(half.join("request.json"), "").expect("written");
     let gateway = open_gateway(dir.path()).await;
@@ -199,7 +198,7 @@ async fn a_run_that_cannot_be_stored_is_rejected_and_can_be_retried() {
     let gateway = open_gateway(dir.path()).await;
     let asked = request(&["true"]);
     // A file occupies the name of the run's directory.
-    let folder = dir.path().join("desk").join(adapters::runner::name_of(&asked.key));
+    let folder = dir.path().join("desk").join(adapter_contract::run_key::name_of(&asked.key));
     std::fs::write(&folder, "").expect("written");
     let refused = gateway.accept(OWNER, &asked).expect_err("refused");
     assert!(refused.retryable, "{refused:?}");
@@ -497,7 +496,7 @@ fn gang(script: &str) -> RunRequest {
 
 /// Waits until the runner of rank 1 has registered with the gateway.
 async fn until_there(folder: &Path, key: &RunKey) {
-    let runner = folder.join("desk").join(adapters::runner::name_of(key)).join("rank-1/runner");
+    let runner = folder.join("desk").join(adapter_contract::run_key::name_of(key)).join("rank-1/runner");
     timing::until!(runner.exists(), "rank 1");
 }
 

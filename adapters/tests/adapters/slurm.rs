@@ -7,11 +7,12 @@ mod site;
 mod support;
 
 use crate::common;
-use adapters::conformance::{self, Behaviour, Options, results::BackendResults};
-use adapters::contract::{Adapter as _, RunEnd, RunKey, RunRequest, RunState};
-use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
-use adapters::runner::{GatewayConfig, RunnerGateway};
-use adapters::vault::{Secret, Vault};
+use adapter_contract::contract::{Adapter as _, RunEnd, RunKey, RunRequest, RunState};
+use adapter_contract::vault::{Secret, Vault};
+use adapter_host::conformance::results::BackendResults;
+use adapter_host::conformance::{Behaviour, Options};
+use adapter_host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing, conformance};
+use adapter_runner::{GatewayConfig, RunnerGateway};
 use cpi::reason::ReasonCode;
 use cpi::resource::ChipKind;
 use futures::FutureExt as _;
@@ -37,7 +38,7 @@ fn cluster() -> PathBuf {
 }
 
 fn program(path: &str) -> ProgramSpec {
-    let sha256 = adapter_machine::internal::hash(path.as_ref()).expect("the program");
+    let sha256 = adapter_machine::hash(path.as_ref()).expect("the program");
     ProgramSpec { path: PathBuf::from(path), args: Vec::new(), sha256 }
 }
 
@@ -201,7 +202,7 @@ fn limit_jobs(cluster: &Path, most: i32) {
 
 /// IDs and states of a run's jobs, according to `squeue`.
 fn jobs(cluster: &Path, key: &RunKey) -> Vec<(String, String)> {
-    let name = adapters::runner::name_of(key);
+    let name = adapter_contract::run_key::name_of(key);
     let shown = slurm(cluster, "squeue", &["-h", "-t", "all", "-o", "%i %T", "-n", &name]);
     shown.lines().filter_map(|line| line.trim().split_once(' ')).map(|(id, state)| (id.into(), state.into())).collect()
 }
@@ -214,7 +215,7 @@ async fn a_slurm_conforms() {
     let lab = lab(&cluster, "suite", by_token).await;
     let place = cluster.clone();
     let lose = move |key: RunKey| {
-        slurm(&place, "scancel", &["--name", &adapters::runner::name_of(&key)]);
+        slurm(&place, "scancel", &["--name", &adapter_contract::run_key::name_of(&key)]);
         std::future::ready(()).boxed()
     };
     let place = cluster.clone();

@@ -4,11 +4,11 @@ mod ordinary_vcenter;
 mod shared_vcenter;
 
 use crate::common;
-use adapters::conformance::{self, Behaviour, Disturbances, Options};
-use adapters::contract::{Adapter as _, RunKey};
-use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
-use adapters::runner::{GatewayConfig, RunnerGateway};
-use adapters::vault::{Secret, Vault};
+use adapter_contract::contract::{Adapter as _, RunKey};
+use adapter_contract::vault::{Secret, Vault};
+use adapter_host::conformance::{Behaviour, Disturbances, Options};
+use adapter_host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing, conformance};
+use adapter_runner::{GatewayConfig, RunnerGateway};
 use cpi::ids::ContentDigest;
 use cpi::resource::{ChipKind, ChipModel, PoolSpec};
 use std::collections::BTreeMap;

@@ -3,6 +3,7 @@
 //! The month's runs go through the whole exchange first. Then both regions restart and close it. Last, the buyer reads
 //! every charge of the month, as an export does, and checks their sum against the statement.
 
+use consensus_base::time::Timestamp;
 use consensus_billing::money::Currency;
 use consensus_billing::month::MonthKey;
 use consensus_billing::observation::{Award, Ending, Outcome, TaskFacts, TaskProgress};
@@ -12,7 +13,6 @@ use consensus_billing::receipt::Message;
 use consensus_billing::run::Side;
 use consensus_billing::store::{self, ReadError, Row, Store, Table};
 use consensus_billing::{Billing, Config, DAY_MS, Identity, Observation, SettlementConfig};
-use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records};
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::Quantity;

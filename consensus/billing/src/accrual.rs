@@ -3,7 +3,7 @@
 use crate::ledger::Transfer;
 use crate::period::Period;
 use crate::receipt::Receipt;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use std::collections::BTreeMap;
 
 /// Divides the `transfer` that replaces the receipt `before` by `after` among the months whose charge changes.

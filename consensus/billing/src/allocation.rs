@@ -13,9 +13,9 @@ use crate::run::{Purchase, Run, Side};
 use crate::seller::Seller;
 use crate::store::{self, ReadError, Store, Table, Write};
 use crate::tariff::Tariffs;
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::ClassPrice;
 use consensus_core::operation::{ObservedState, OperationPhase, OperationRecord, Verb};
-use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::{PriceList, Quantity};
 use cpi::run::RunId;
@@ -169,7 +169,6 @@ impl Allocation {
     }
 
     /// What is committed in addition if a machine gets the size `need`, or else if it starts.
-    #[doc(hidden)]
     pub fn growth(&self, need: Option<Quantity>, now: Timestamp) -> Commitment {
         let (before, after) = match need {
             Some(need) => (self.size, need),
@@ -182,7 +181,6 @@ impl Allocation {
 
 impl<S: Store> Billing<S> {
     /// What is committed for the machines and reservations that exist or are ordered.
-    #[doc(hidden)]
     pub fn allocations_ahead(&self, now: Timestamp) -> Result<Vec<Obligation>, ReadError> {
         let mut obligations = Vec::new();
         for allocation in open(&self.book.store)? {

@@ -13,7 +13,7 @@ use crate::run::{Purchase, Run, Sale, Side};
 use crate::spending::{Shares, Spending, Totals};
 use crate::statement::Item;
 use crate::store::{self, Key, ReadError, Store, Table, Write};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};

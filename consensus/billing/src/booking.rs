@@ -13,8 +13,8 @@ use crate::proof::{self, Hash, Role, Signature};
 use crate::rating::{HOUR_MS, Terms, Usage};
 use crate::run::{Purchase, Run, Sale, Side};
 use crate::store::{self, ReadError, Store};
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{BookedPeriod, Booking};
-use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId};
 use cpi::resource::Quantity;
 use cpi::run::RunId;
@@ -219,7 +219,6 @@ impl<S: Store> Billing<S> {
 
     /// As the provider, does not charge `ms` of a booking's time before `now`. For some of its servers, pass their share of
     /// the time. Call it after [`Self::meter_booking`].
-    #[doc(hidden)]
     pub fn waive_booked_time(&mut self, now: Timestamp, booking: &Booking, ms: u64) {
         let Some((run, ..)) = begun(booking, now).find(|(.., period)| now < period.until) else { return };
 
@@ -242,7 +241,6 @@ impl<S: Store> Billing<S> {
 
     /// Like [`Self::expect_booking`]. With the time of a cancellation that the provider has yet to confirm, nothing later
     /// is counted or countersigned.
-    #[doc(hidden)]
     pub fn expect_booking_until(
         &mut self,
         now: Timestamp,

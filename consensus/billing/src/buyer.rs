@@ -9,8 +9,8 @@ use crate::observation::{Award, Ending, TaskFacts, TaskProgress};
 use crate::receipt::{Ground, Objection, Receipt, SignedReceipt, Verdict};
 use crate::run::{Purchase, Receipts, Run, Side};
 use crate::store::{ReadError, Store};
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::RunEnding;
-use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::run::RunId;
 

@@ -3,7 +3,7 @@
 use crate::receipt::Receipt;
 use crate::run::Run;
 use crate::store::{self, ReadError};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 

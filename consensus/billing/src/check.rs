@@ -5,7 +5,7 @@ use crate::period::{Calendar, Period};
 use crate::receipt::{Ground, Receipt};
 use crate::run::Purchase;
 use crate::settlement::CALENDAR_SKEW_MS;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 
 /// Besides the configured tolerance, clocks may run at rates that differ by one part in this many.
 const DRIFT: u64 = 1000;

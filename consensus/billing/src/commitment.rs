@@ -10,8 +10,8 @@ use crate::rental::is_rental;
 use crate::run::Side;
 use crate::statement::PPM;
 use crate::store::{self, ReadError, Store, Table, Write};
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{Booking, price_of};
-use consensus_core::time::Timestamp;
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -122,13 +122,11 @@ fn position(obligations: &[Obligation], run: RunId) -> Vec<Transfer> {
 
 impl<S: Store> Billing<S> {
     /// The tax on this region's sales, in millionths.
-    #[doc(hidden)]
     pub fn tax_ppm(&self) -> u64 {
         u64::from(self.buyer.config.settlement.tax_ppm)
     }
 
     /// The rent that is committed for the volumes, copies and machines that this region's projects have.
-    #[doc(hidden)]
     pub fn rent_ahead(&self, now: Timestamp) -> Vec<Obligation> {
         let obligation = |run: RunId| {
             let purchase = self.book.purchase(run).filter(|purchase| purchase.limit.is_none())?;
@@ -140,7 +138,6 @@ impl<S: Store> Billing<S> {
     }
 
     /// Replaces the commitments in the ledger that no open run reserves. Call it at most once before each commit.
-    #[doc(hidden)]
     pub fn post_commitments(&mut self, after: &[Obligation]) -> Result<(), ReadError> {
         let before: Vec<Obligation> = store::get(&self.book.store, Table::State, POSTED_KEY)?.unwrap_or_default();
         let runs: BTreeSet<RunId> = before.iter().chain(after).map(|obligation| obligation.run).collect();

@@ -3,7 +3,7 @@
 use crate::money::Currency;
 use crate::payment::{PaymentState, SignedPayment};
 use crate::statement::Statement;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -8,8 +8,8 @@ use crate::money::Currency;
 use crate::run::{Purchase, Side};
 use crate::spending::Spending;
 use crate::store::{ReadError, Store};
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::price_of;
-use consensus_core::time::Timestamp;
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -25,7 +25,6 @@ const FINAL_RECEIPT_MS: u64 = 3_600_000;
 const LOSS_NOTICE_MS: u64 = 120_000;
 
 /// What a run will be charged.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Due {
     pub micro: u64,
@@ -50,7 +49,6 @@ pub struct Tally {
 
 /// What the buyer knows of a run now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Activity {
     /// It is bound, and has not started.
     Staging,
@@ -64,7 +62,6 @@ pub enum Activity {
 
 /// A priced run without a final receipt. Amounts are millionths.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct RunCost {
     /// The run.
     pub run: RunId,
@@ -85,19 +82,14 @@ pub struct RunCost {
     /// The most that its results can still add.
     pub egress_micro: u64,
     /// The price of one GiB of them.
-    #[doc(hidden)]
     pub egress_gib_micro: u64,
     /// Whether it is still its task's bound run.
-    #[doc(hidden)]
     pub is_bound: bool,
     /// The time for which it is known to have run.
-    #[doc(hidden)]
     pub running_ms: u64,
     /// The part of `checked_micro` that is charged if it is interrupted.
-    #[doc(hidden)]
     pub saved_micro: u64,
     /// The part of `checked_micro` that may yet turn out to be free. It raises no warning.
-    #[doc(hidden)]
     pub doubtful_micro: u64,
 }
 

@@ -3,7 +3,7 @@
 use crate::charging::with_record;
 use crate::run::Sale;
 use crate::store::{ReadError, Store};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,6 @@ const PPM: u128 = 1_000_000;
 
 /// A span of time for which a provider gives up some of its charges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Incident {
     /// Its start.
     pub from: Timestamp,

@@ -4,7 +4,7 @@
 use crate::money::{Currency, MICRO_MAX, Money};
 use crate::month::MonthKey;
 use crate::payment::PaymentKey;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};

@@ -23,13 +23,10 @@ mod buyer;
 pub mod change;
 pub mod charging;
 mod check;
-#[doc(hidden)]
 pub mod commitment;
 pub mod debt;
 pub mod estimate;
 pub mod incident;
-#[doc(hidden)]
-pub mod internal;
 pub mod ledger;
 mod machine;
 pub mod measure;
@@ -63,3 +60,6 @@ pub use booking::{SignedBooking, SignedPurchase};
 pub use machine::{Billing, Commit, Config, Counts, Dispute, Identity, ReceiveError, SettleError};
 pub use observation::Observation;
 pub use settlement::{DAY_MS, SettlementConfig};
+
+pub use booking::{BOOKING_SKEW_MS, is_cancellation_fee, signed_until};
+pub use charging::egress::{EgressCharge, egress_charge};

@@ -30,7 +30,7 @@ use crate::settlement::{self, Settlement, SettlementConfig};
 use crate::spending::Spending;
 use crate::store::{ReadError, Store, Write};
 use crate::tariff::Tariffs;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::run::RunId;
 use ed25519_dalek::SigningKey;
@@ -58,7 +58,6 @@ impl Config {
     ///
     /// The last renewals before a crash may have had no reply, so more frequent ones do not raise the margin above two
     /// thirds of the lease. A margin of up to 20 s is not reduced.
-    #[doc(hidden)]
     pub fn lease_margin_ms(ttl_ms: u64, renew_ms: u64) -> u64 {
         ttl_ms.saturating_sub(renew_ms).min((ttl_ms / 3 * 2).max(20_000))
     }
@@ -387,7 +386,6 @@ impl<S: Store> Billing<S> {
     }
 
     /// Notes whether a buyer accepts the output of streams in interim receipts.
-    #[doc(hidden)]
     pub fn note_monthly_egress(&mut self, buyer: MemberId, is_accepted: bool) {
         if is_accepted {
             self.seller.monthly_egress.insert(buyer);
@@ -427,7 +425,6 @@ impl<S: Store> Billing<S> {
     }
 
     /// While paused, this node neither proposes nor countersigns statements. Metering and payments go on.
-    #[doc(hidden)]
     pub fn pause_closing(&mut self, is_paused: bool) {
         self.settlement.is_paused = is_paused;
         self.absent_since = self.absent_since.filter(|_| is_paused);

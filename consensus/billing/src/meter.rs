@@ -2,7 +2,7 @@
 
 use crate::observation::Outcome;
 use crate::rating::{FreeReason, Usage};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -164,7 +164,7 @@ pub fn parse_micro(text: &str) -> Result<u64, MoneyError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::codec;
+    use consensus_base::codec;
 
     #[test]
     fn arithmetic_refuses_negative_overflowing_and_mixed_amounts() {

@@ -3,13 +3,13 @@
 use crate::allocation::Event;
 use crate::money::Currency;
 use crate::rating::Terms;
+use consensus_base::time::Timestamp;
 use consensus_core::custody::{Binding, CustodyRecord};
 use consensus_core::extension::{Extensions, tags};
 use consensus_core::negotiation::{
     EndedRun, LeasePhase, LeaseRecord, Record, Restored, Row, RowExtensions, RunNotice, RunOutcome, Target, TaskState,
     read_document,
 };
-use consensus_core::time::Timestamp;
 use cpi::ids::{Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::{Fault, Reason};
 use cpi::resource::Quantity;
@@ -197,7 +197,6 @@ impl Observation {
     }
 
     /// Like [`Self::of_records`], with the extensions of the records.
-    #[doc(hidden)]
     pub fn of_extended_records(me: MemberId, records: &[Record], rows: &RowExtensions, mut emit: impl FnMut(Self)) {
         let leased = |record: &Record| match record {
             Record::Stay(stay) => stay.run.as_ref().map(|site| ((stay.task, site.fence), site.quantity)),

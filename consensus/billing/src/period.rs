@@ -5,7 +5,7 @@
 
 use crate::rating::{FreeReason, Usage};
 use crate::receipt::Receipt;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -3,7 +3,7 @@
 //! A proof reveals only hashes of the batch's other items. The signature covers the federation but not its epoch, so
 //! receipts stay valid after a recovery. Leaves and inner nodes have different prefixes, as in RFC 6962.
 
-use consensus_core::codec;
+use consensus_base::codec;
 use ed25519_dalek::{Signer as _, SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

@@ -14,7 +14,7 @@ use crate::receipt::SignedReceipt;
 use crate::run::Side;
 use crate::statement::SignedStatement;
 use crate::store::{self, ReadError, Store, Table};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,6 @@ const PAGE_BYTES: usize = 512 << 10;
 
 /// A document between two regions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Document {
     /// An agreed receipt, or a disputed one for its provider.
     Receipt(Box<SignedReceipt>),

@@ -15,9 +15,9 @@ use crate::observation::{Award, Ending, Observation, Outcome};
 use crate::rating::Terms;
 use crate::run::Side;
 use crate::store::{ReadError, Store};
+use consensus_base::time::Timestamp;
 use consensus_core::custody::Binding;
 use consensus_core::negotiation::{ChargedRun, ChargingTerms, RunEnding, Target};
-use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::Quantity;
 use cpi::run::RunId;
@@ -29,20 +29,16 @@ pub const VOLUME_COUNTER: u64 = u64::MAX - 8;
 pub const VOLUME: &str = "volume";
 
 /// The epoch counter that marks the periods of rented machines.
-#[doc(hidden)]
 pub const MACHINE_COUNTER: u64 = u64::MAX - 9;
 /// The word for that counter in receipts' ids.
-#[doc(hidden)]
 pub const RENTAL: &str = "rental";
 
 /// Whether `run` is a period of a rented machine.
-#[doc(hidden)]
 pub fn is_rented_machine(run: RunId) -> bool {
     run.fence.epoch.counter == MACHINE_COUNTER
 }
 
 /// Whether `run` is a period of a volume or of a rented machine.
-#[doc(hidden)]
 pub fn is_rental(run: RunId) -> bool {
     is_volume(run) || is_rented_machine(run)
 }
@@ -59,7 +55,6 @@ pub fn kind_of(run: RunId) -> &'static str {
 
 /// A period of a volume. Start from `default()`, because fields may be added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RentalPeriod {
     /// Counts the volume's periods from 1.
     pub number: u32,
@@ -81,21 +76,17 @@ pub struct RentalPeriod {
     /// For a transfer: how much of `size_bytes` is known to have been sent. `None` stands for all of it.
     ///
     /// The provider charges this much. The buyer accepts up to `size_bytes`, and estimates nothing if this is set.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sent_bytes: Option<u64>,
     /// At the buyer, when it asked for the deletion. It is cleared if the provider refuses that.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_at: Option<Timestamp>,
     /// Present if the period is a machine's. It takes the place of `size_bytes`.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<RentedCapacity>,
 }
 
 /// What a machine is charged for in one period.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RentedCapacity {
     /// Its server class.
@@ -106,7 +97,6 @@ pub struct RentedCapacity {
 
 /// The other party of a rental.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Rental {
     /// This region keeps the volume for this member.
     To(MemberId),

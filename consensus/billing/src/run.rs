@@ -8,7 +8,7 @@ use crate::observation::{Award, Ending};
 use crate::period::{Mark, Period};
 use crate::rating::{Terms, Usage};
 use crate::receipt::{Receipt, SignedReceipt};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::resource::Quantity;
 use serde::{Deserialize, Serialize};

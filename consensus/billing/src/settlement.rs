@@ -13,7 +13,7 @@ use crate::run::Side;
 use crate::statement::{Party, Refusal, Response, SignedStatement, Statement};
 use crate::store::Store;
 use crate::tariff::Tariffs;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 
 /// One day in milliseconds.

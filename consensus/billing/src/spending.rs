@@ -10,7 +10,7 @@ use crate::money::{Currency, Money};
 use crate::period::{Calendar, Period};
 use crate::run::{Purchase, Run};
 use crate::store::{self, ReadError, Store, Table, Write};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::run::RunId;
 use smol_str::SmolStr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -144,13 +144,11 @@ impl Spending {
     }
 
     /// Takes back an amount of this month that may not be charged.
-    #[doc(hidden)]
     pub fn leave_out(&mut self, project: &str, currency: &Currency, micro: u64) {
         *self.amounts.entry((project.into(), currency.clone(), self.month)).or_default() -= i128::from(micro);
     }
 
     /// Adds a commitment of a project to the months in which it will be charged.
-    #[doc(hidden)]
     pub fn add(&mut self, project: &str, commitment: &Commitment, calendar: &Calendar) {
         for (month, micro) in commitment.by_month(calendar) {
             *self.amounts.entry((project.into(), commitment.currency.clone(), month)).or_default() += i128::from(micro);

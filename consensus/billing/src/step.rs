@@ -11,7 +11,7 @@ use crate::allocation::Subject;
 use crate::machine::Billing;
 use crate::run::Side;
 use crate::store::{ReadError, Store};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::run::RunId;
 
 pub(crate) fn shift(at: &mut Timestamp, step_ms: i64) {
@@ -24,13 +24,11 @@ fn has_fixed_end(run: RunId) -> bool {
 
 impl<S: Store> Billing<S> {
     /// Notes, before the first input, that the clock is not credible yet. That holds until closing is no longer paused.
-    #[doc(hidden)]
     pub fn doubt_absence(&mut self) {
         self.absent_since = Some(self.book.state.alive_at);
     }
 
     /// Notes that the node's time has stepped by `step_ms`. Call it before the first input with a time from after the step.
-    #[doc(hidden)]
     pub fn note_step(&mut self, step_ms: i64) -> Result<(), ReadError> {
         let stepped_to = Timestamp(self.book.state.alive_at.0.saturating_add_signed(step_ms));
         let corrects_absence = step_ms < 0 && self.absent_since.is_some_and(|since| since <= stepped_to);

@@ -8,7 +8,7 @@ use crate::observation::TaskFacts;
 use crate::payment::{PaymentKey, SignedPayment};
 use crate::period::Period;
 use crate::run::{Run, Side};
-use consensus_core::codec;
+use consensus_base::codec;
 use consensus_core::negotiation::ChargedRun;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::run::RunId;

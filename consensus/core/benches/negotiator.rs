@@ -5,12 +5,12 @@
 //! lifecycle, until the end is recorded and the lease settled. Both include the work of origin, provider and
 //! custodians.
 
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_core::custody::Durability;
 use consensus_core::negotiation::{
     Action, Attempt, Input, Need, NegotiationConfig, Negotiator, OwnPool, PersistId, Preferences, RunNotice, RunOrder,
     RunOutcome, Scores, Submission,
 };
-use consensus_core::time::{Monotonic, Now, Timestamp};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::{

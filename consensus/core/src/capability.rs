@@ -19,10 +19,8 @@ pub const CHARGING: &str = "charging";
 /// The peer continues a task across a pool's time limit, and releases the servers that are kept for a gang.
 pub(crate) const CONTINUATION: &str = "continuation";
 /// The peer fetches checkpoints that are named by their manifests, and can record one without storing it.
-#[doc(hidden)]
 pub const FOLDER_MANIFESTS: &str = "folder-manifests";
 /// As a buyer, the peer accepts the output of a run's streams in interim receipts, and so in the month that it was sent.
-#[doc(hidden)]
 pub const MONTHLY_EGRESS: &str = "monthly-egress";
 
 /// The capabilities of this release's state machines. A released name never changes its meaning.

@@ -1,6 +1,6 @@
 //! Evidence: one fact about a member or partner, with the records that prove it.
 
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{ContentDigest, MemberId};
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@
 //! `prior` is the median of the members' ratings, or [`NEWCOMER`] without ratings.
 
 use crate::evidence::Kind;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

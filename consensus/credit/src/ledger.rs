@@ -3,7 +3,7 @@
 use crate::evidence::{Citation, Evidence, Kind, Subject};
 use crate::formula::{HORIZON_DAYS, NEWCOMER, PENALTY_POINTS_DAY_MAX, PRIOR_POINTS, Points, Tally, age_days};
 use crate::rating::RatingTable;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

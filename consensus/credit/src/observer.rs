@@ -4,12 +4,12 @@
 //! submitter's program and cancellations are no evidence either way. The cause of a run's end refines its reason code.
 
 use crate::evidence::{Citation, Evidence, Kind, Subject};
+use consensus_base::time::Timestamp;
 use consensus_core::custody::CustodyRecord;
 use consensus_core::extension::tags;
 use consensus_core::negotiation::{
     Actor, Cause, EndedRun, EventKind, LeasePhase, LeaseRecord, Record, Row, RowExtensions, TaskEvent,
 };
-use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Fault, Reason, ReasonCode};
 use cpi::run::RunId;

@@ -1,7 +1,7 @@
 //! Verification probes: when to probe a server class, and whether a measurement supports its claim.
 
 use crate::evidence::{Citation, Evidence, Kind, Subject};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::ContentDigest;
 use std::fmt;
 

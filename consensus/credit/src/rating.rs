@@ -4,8 +4,9 @@
 //! duplication and reordering are harmless and nothing is acknowledged.
 
 use crate::formula::{DAY_MS, NEWCOMER, SCORE_MAX};
-use consensus_core::codec::{self, CodecError};
-use consensus_core::time::Timestamp;
+use consensus_base::codec;
+use consensus_base::codec::CodecError;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};

@@ -14,11 +14,7 @@ mod judge;
 mod platform;
 mod policy;
 
-/// Plumbing between Causeway's crates. This is no API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::coordinator::{Coordinator, Journal, RankReport, Stage};
-    pub use crate::judge::{EndCause, Verdict, judge};
-    pub use crate::platform::{JobEnd, JobState};
-    pub use crate::policy::Policy;
-}
+pub use coordinator::{Coordinator, Journal, RankReport, Stage};
+pub use judge::{EndCause, Verdict, judge};
+pub use platform::{JobEnd, JobState};
+pub use policy::Policy;

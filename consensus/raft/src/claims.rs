@@ -4,7 +4,7 @@
 use crate::handle::RegistryHandle;
 use crate::transport::RaftClass;
 use crate::wire::PeerRequest;
-use consensus_core::freshness::beacon::Beacon;
+use consensus_registry::freshness::beacon::Beacon;
 use cpi::ids::MemberId;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;

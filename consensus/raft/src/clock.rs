@@ -1,6 +1,6 @@
 //! The time that a leader puts on entries and beacons.
 
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -4,10 +4,10 @@
 use crate::handle::RegistryHandle;
 use crate::status::RefusalWatch;
 use crate::wire::{PeerRequest, PeerResponse};
-use consensus_core::registry::command::RING_VERSION_MAX;
-use consensus_core::registry::internal::Statement;
-use consensus_core::registry::pending::ClaimRefused;
-use consensus_core::registry::{Response, Settled};
+use consensus_registry::command::RING_VERSION_MAX;
+use consensus_registry::internal::Statement;
+use consensus_registry::pending::ClaimRefused;
+use consensus_registry::{Response, Settled};
 use cpi::ids::MemberId;
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -93,9 +93,9 @@ mod tests {
     use crate::{RaftClass, RaftTransport, RegistryOptions, TransportError, wire};
     use async_trait::async_trait;
     use bytes::Bytes;
-    use consensus_core::envelope::{Envelope, Federation, StatementKind};
-    use consensus_core::registry::{Command, Genesis, ItemOutcome, Registration};
-    use consensus_core::time::Timestamp;
+    use consensus_base::envelope::{Envelope, Federation, StatementKind};
+    use consensus_base::time::Timestamp;
+    use consensus_registry::{Command, Genesis, ItemOutcome, Registration};
     use cpi::resource::RegionPlace;
     use ed25519_dalek::SigningKey;
     use std::sync::{Arc, Mutex};

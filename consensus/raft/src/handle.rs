@@ -13,15 +13,15 @@ use crate::types::{Outcome, Proposal};
 use crate::wire;
 use crate::wire::{PeerRequest, PeerResponse};
 use bytes::Bytes;
-use consensus_core::envelope::{Envelope, Federation};
-use consensus_core::freshness::beacon::{Proof, Relayed};
-use consensus_core::freshness::moment::{Moment, Wakes};
-use consensus_core::internal;
-use consensus_core::registry::command::statement_entry;
-use consensus_core::registry::internal::Statement;
-use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{RegionNames, RegistryReader, command};
-use consensus_core::time::Timestamp;
+use consensus_base::envelope::{Envelope, Federation};
+use consensus_base::shared;
+use consensus_base::time::Timestamp;
+use consensus_registry::command::statement_entry;
+use consensus_registry::freshness::beacon::{Proof, Relayed};
+use consensus_registry::freshness::moment::{Moment, Wakes};
+use consensus_registry::internal::Statement;
+use consensus_registry::propose_error::ProposeError;
+use consensus_registry::{RegionNames, RegistryReader, command};
 use consensus_store::StateDb;
 use cpi::ids::{ContentDigest, MemberId};
 use ed25519_dalek::SigningKey;
@@ -50,7 +50,7 @@ pub(super) type Metrics = openraft::RaftMetrics<crate::types::Types>;
 /// A handle to the replicated registry. Cheap to clone.
 #[derive(Clone)]
 pub struct RegistryHandle {
-    pub(super) inner: internal::Shared<Inner>,
+    pub(super) inner: shared::Shared<Inner>,
 }
 
 pub(super) struct Inner {
@@ -405,4 +405,4 @@ impl RegistryHandle {
 }
 
 /// The largest command must fit into an envelope.
-const _: () = assert!(command::COMMAND_BYTES_MAX <= consensus_core::envelope::BODY_BYTES_MAX);
+const _: () = assert!(command::COMMAND_BYTES_MAX <= consensus_base::envelope::BODY_BYTES_MAX);

@@ -51,9 +51,10 @@ mod voters;
 mod warm;
 mod wire;
 
-pub use consensus_core::freshness::beacon::{Beacon, Proof};
-pub use consensus_core::freshness::moment::Moment;
-pub use consensus_core::registry::propose_error::ProposeError;
+pub use clock::use_clock;
+pub use consensus_registry::freshness::beacon::{Beacon, Proof};
+pub use consensus_registry::freshness::moment::Moment;
+pub use consensus_registry::propose_error::ProposeError;
 pub use gather::Gather;
 pub use handle::RegistryHandle;
 pub use recover::{RESTORED, RecoverError, Recovered, recover};
@@ -62,9 +63,3 @@ pub use start::RegistryOptions;
 pub use status::{Committed, Freshness, ReadError, RefusalWatch, RegistryStatus, Role, SnapshotError};
 pub use timers::TimerFloor;
 pub use transport::{RaftClass, RaftTransport, TransportError};
-
-/// No API: it may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::clock::use_clock;
-}

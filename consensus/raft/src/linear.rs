@@ -3,9 +3,9 @@
 
 use crate::RegistryHandle;
 use crate::tests::{Ring, STEM, key};
-use consensus_core::registry::command::Registration;
-use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{Command, ItemOutcome, Refusal, Response};
+use consensus_registry::command::Registration;
+use consensus_registry::propose_error::ProposeError;
+use consensus_registry::{Command, ItemOutcome, Refusal, Response};
 use cpi::identifier::Cpi;
 use cpi::ids::{MemberId, StableKey};
 use porcupine_rs::Model;

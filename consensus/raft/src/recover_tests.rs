@@ -3,10 +3,10 @@
 use crate::recover::{RecoverError, Recovered, recover};
 use crate::tests::{Ring, TIMEOUT, key};
 use crate::{RegistryHandle, Role};
-use consensus_core::envelope::{Envelope, StatementKind};
-use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{Command, Proposal, Recovery, Refusal, Vote};
-use consensus_core::time::Timestamp;
+use consensus_base::envelope::{Envelope, StatementKind};
+use consensus_base::time::Timestamp;
+use consensus_registry::propose_error::ProposeError;
+use consensus_registry::{Command, Proposal, Recovery, Refusal, Vote};
 use cpi::ids::MemberId;
 use std::path::Path;
 

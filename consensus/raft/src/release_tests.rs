@@ -2,10 +2,10 @@
 
 use crate::state_machine::{Shared, StateMachine};
 use crate::types::{Entry, LogId, Proposal};
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::registry::command::{RING_VERSION_MAX, genesis_entry, statement_entry};
-use consensus_core::registry::{Command, Genesis, RegistryState};
-use consensus_core::time::Timestamp;
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::time::Timestamp;
+use consensus_registry::command::{RING_VERSION_MAX, genesis_entry, statement_entry};
+use consensus_registry::{Command, Genesis, RegistryState};
 use consensus_store::StateDb;
 use cpi::resource::RegionPlace;
 use ed25519_dalek::SigningKey;

@@ -6,7 +6,7 @@ use crate::proposer::Proposer;
 use crate::state_machine::{Raft, Shared, StateMachine};
 use crate::timers::{TimerFloor, Timers};
 use crate::transport::RaftTransport;
-use consensus_core::envelope::Federation;
+use consensus_base::envelope::Federation;
 use consensus_store::{StateDb, StoreError};
 use openraft::{Config, SnapshotPolicy};
 use std::path::PathBuf;

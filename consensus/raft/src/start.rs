@@ -12,11 +12,11 @@ use crate::transport::{RaftClass, RaftTransport};
 use crate::types::{Peer, Proposal};
 use crate::wire::{PeerRequest, PeerResponse};
 use crate::{RegistryHandle, wire};
-use consensus_core::envelope::Federation;
-use consensus_core::internal;
-use consensus_core::registry::command::genesis_entry;
-use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{Genesis, MemberRecord, RegistryReader, Response};
+use consensus_base::envelope::Federation;
+use consensus_base::shared;
+use consensus_registry::command::genesis_entry;
+use consensus_registry::propose_error::ProposeError;
+use consensus_registry::{Genesis, MemberRecord, RegistryReader, Response};
 use consensus_store::{LogDb, StateDb};
 use cpi::ids::MemberId;
 use ed25519_dalek::SigningKey;
@@ -115,7 +115,7 @@ impl RegistryHandle {
             let snapshot = running.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index());
             again.log.begin_count(again.log.bytes_after(snapshot).map_err(|error| text(&error))?);
             let handle = Self {
-                inner: internal::Shared::new(Inner {
+                inner: shared::Shared::new(Inner {
                     member: options.member,
                     raft_id: options.raft_id,
                     running: RwLock::new(running),
@@ -145,9 +145,9 @@ impl RegistryHandle {
                 }
             }
             let tasks = [
-                tokio::spawn(beat(internal::Shared::downgrade(&handle.inner))),
-                tokio::spawn(follow(internal::Shared::downgrade(&handle.inner))),
-                tokio::spawn(crate::warm::warm(internal::Shared::downgrade(&handle.inner))),
+                tokio::spawn(beat(shared::Shared::downgrade(&handle.inner))),
+                tokio::spawn(follow(shared::Shared::downgrade(&handle.inner))),
+                tokio::spawn(crate::warm::warm(shared::Shared::downgrade(&handle.inner))),
             ];
             handle.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner).extend(tasks);
             Ok(handle)
@@ -245,7 +245,7 @@ impl RegistryHandle {
         Ok(())
     }
 
-    /// Asks `members` in turn to commit `envelope`, a signed [`consensus_core::registry::Command::RenewRaftId`].
+    /// Asks `members` in turn to commit `envelope`, a signed [`consensus_registry::Command::RenewRaftId`].
     /// Returns the Raft id under which this member's replica may start.
     ///
     /// # Errors

@@ -5,10 +5,10 @@ use crate::status::RefusalWatch;
 use crate::types::{LogId, Outcome, SnapshotMeta, StoredMembership, Types};
 use crate::wire;
 use crate::wire::WireProgress;
-use consensus_core::envelope::Federation;
-use consensus_core::registry::internal::Entry;
-use consensus_core::registry::kv::{KvRead, KvWrite as _, Overlay};
-use consensus_core::registry::{RegistryState, Response, Summary, keys};
+use consensus_base::envelope::Federation;
+use consensus_registry::internal::Entry;
+use consensus_registry::kv::{KvRead, KvWrite as _, Overlay};
+use consensus_registry::{RegistryState, Response, Summary, keys};
 use consensus_store::{Checkpoint, StateDb};
 use futures::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
@@ -133,7 +133,7 @@ impl StateMachine {
                             // Every replica refuses these bytes in the same way.
                             Err(error) if error.is_a_refusal() => {
                                 tracing::warn!(index, %error, "skipping an invalid log entry");
-                                Some(Response::Refused(consensus_core::registry::Refusal::UnknownSigner))
+                                Some(Response::Refused(consensus_registry::Refusal::UnknownSigner))
                             }
                             Err(error) => {
                                 tracing::error!(index, %error, "this release cannot apply a log entry; halting the replica");

@@ -1,7 +1,7 @@
 //! Types returned to the registry's callers: outcomes, errors, freshness and status.
 
-use consensus_core::registry::Response;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
+use consensus_registry::Response;
 use cpi::ids::MemberId;
 use std::sync::Arc;
 

@@ -3,10 +3,10 @@
 use super::*;
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::registry::command::{JoinRequest, Registration};
-use consensus_core::registry::{Admission, Command, Genesis, ItemOutcome, Response};
-use consensus_core::time::Timestamp;
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::time::Timestamp;
+use consensus_registry::command::{JoinRequest, Registration};
+use consensus_registry::{Admission, Command, Genesis, ItemOutcome, Response};
 use cpi::identifier::Cpi;
 use cpi::ids::MemberId;
 use cpi::resource::RegionPlace;

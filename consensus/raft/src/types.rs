@@ -1,11 +1,11 @@
 //! The type configuration for openraft.
 
 use bytes::Bytes;
-use consensus_core::registry::Response;
+use consensus_registry::Response;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A log entry's content: bytes of [`consensus_core::registry::Entry`], as signed.
+/// A log entry's content: bytes of [`consensus_registry::Entry`], as signed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal(pub Bytes);
 

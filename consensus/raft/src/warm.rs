@@ -1,8 +1,8 @@
 //! Loads the search catalog of a large registry in the background, so that the first search does not wait for it.
 
 use crate::handle::{Inner, RegistryHandle};
-use consensus_core::internal::WeakShared;
-use consensus_core::registry::RegistryReader;
+use consensus_base::shared::WeakShared;
+use consensus_registry::RegistryReader;
 use std::time::Duration;
 
 /// The catalog is loaded only after this long without a write, so that it does not slow an import or a catch-up.

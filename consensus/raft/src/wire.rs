@@ -3,8 +3,8 @@
 
 use crate::types::{Entry, LogId, Peer, Proposal, SnapshotMeta, StoredMembership, Types, Vote};
 use bytes::Bytes;
-use consensus_core::codec;
-use consensus_core::codec::CodecError;
+use consensus_base::codec;
+use consensus_base::codec::CodecError;
 use openraft::EntryPayload;
 use openraft::Membership;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
@@ -268,7 +268,7 @@ pub enum PeerResponse {
     Taken,
     Committed {
         index: u64,
-        response: consensus_core::registry::Response,
+        response: consensus_registry::Response,
     },
     NotLeader {
         leader: Option<u64>,

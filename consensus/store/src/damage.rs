@@ -10,7 +10,6 @@ const ROWS_MAX: usize = 100;
 
 /// A stored row that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DamagedRow {
     /// Its table.
     pub table: Table,

@@ -21,5 +21,4 @@ pub use log::{LogDb, LogMark};
 pub use records::{RecordBatch, Records, Table};
 pub use replica::Replica;
 pub use state::{Checkpoint, CheckpointFile, StateDb, StateReader};
-#[doc(hidden)]
 pub use watch::TableWatch;

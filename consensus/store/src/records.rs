@@ -6,7 +6,7 @@ use crate::replica::{Replica, ReplicaSlot};
 use crate::sync::Syncer;
 use crate::watch::{TableSet, TableWatch};
 use crate::{StoreError, options};
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -145,7 +145,6 @@ impl Records {
     }
 
     /// Follows the writes to `tables` for as long as the database is open.
-    #[doc(hidden)]
     pub fn watch(&self, tables: &'static [Table]) -> Arc<TableWatch> {
         let watch = Arc::new(TableWatch::new(tables));
         self.inner.watches.write().unwrap_or_else(PoisonError::into_inner).push(watch.clone());

@@ -5,8 +5,8 @@
 //! reapplied from the Raft log. A checkpoint flushes first, so the Raft log may be purged up to it.
 
 use crate::{StoreError, options};
-use consensus_core::registry::Catalog;
-use consensus_core::registry::kv::KvRead;
+use consensus_registry::Catalog;
+use consensus_registry::kv::KvRead;
 use rocksdb::checkpoint::Checkpoint as RocksCheckpoint;
 use rocksdb::{DB, FlushOptions, IteratorMode, ReadOptions, WriteBatch, WriteOptions};
 use std::collections::BTreeMap;

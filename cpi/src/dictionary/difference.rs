@@ -284,7 +284,6 @@ fn normalise(name: &str) -> String {
 
 impl Dictionary {
     /// The name or device id of an existing entry that the addition `change` uses, if any.
-    #[doc(hidden)]
     pub fn claim_of(&self, change: &EntryChange) -> Option<Claim> {
         Names::of(self).claim_of(change).or_else(|| self.recognised_claim(change))
     }

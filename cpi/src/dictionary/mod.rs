@@ -5,7 +5,6 @@
 //! old identifiers always resolve.
 
 mod builtin;
-#[doc(hidden)]
 pub mod difference;
 mod entry;
 mod names;

@@ -137,7 +137,6 @@ impl IdentifierSource<'_> {
 
 /// The fields of a pool's status. Unknown values are `None`.
 #[derive(Debug, Clone, Copy, Default)]
-#[allow(missing_docs, reason = "each field is the filter field of its name")]
 pub struct StatusSource<'a> {
     pub state: Option<&'a str>,
     pub member: Option<&'a str>,

@@ -15,7 +15,6 @@ mod variables;
 mod volumes;
 
 pub use datasets::{DATASET_SCHEME, DatasetInput, DatasetOutput, DatasetRef, PinnedDataset};
-#[doc(hidden)]
 pub use environment::{
     Architecture, Environment, EnvironmentFile, EnvironmentStage, ResolvedEnvironment, WrittenFields,
 };
@@ -25,7 +24,6 @@ pub(super) use json::{InputKind, is_upload};
 pub use models::{Hub, ModelInput, ModelSource};
 pub use notify::{Notification, NotifyEvent};
 pub use omitted::Amount;
-#[doc(hidden)]
 pub use sweep::{Sweep, SweepError};
 pub use variables::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
 pub use volumes::{LastingVolume, VolumeSite};
@@ -68,14 +66,12 @@ impl std::ops::DerefMut for TaskDocument {
 /// The fields of a task document beyond [`TaskSpec`]. Start from `default()`, because fields may be added.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct JobOptions {
     /// A folder on the submitter's machine whose contents fill the run's directory. The client uploads it and replaces
     /// this field with a folder input at `.`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workdir: Option<String>,
     /// Python packages and other software, which are installed once for all runs.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub environment: Option<Box<Environment>>,
     /// Time between SIGTERM and SIGKILL, at a cancellation and at `max_runtime`.
@@ -101,7 +97,6 @@ pub struct JobOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Checkpoint>,
     /// A folder in the run's directory that all ranks see, on the site's shared file system. It is deleted after the run.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_folder: Option<String>,
     /// The number of regions that store its checkpoints, large results and output datasets: 2 by default, or 1.
@@ -125,7 +120,6 @@ pub struct JobOptions {
     pub array: Option<TaskArray>,
     /// Runs the task once for each combination of values, as in `lr=0.1,0.01` and `seed=1..5`. An element has its value
     /// in place of `{lr}`, and as a variable.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sweep: Vec<String>,
     /// Tasks that must succeed first, by id, short id or name.
@@ -148,7 +142,6 @@ pub struct JobOptions {
     #[serde(skip)]
     pub own_shards: bool,
     /// `checkpoint.paths`: the files and folders that are saved. The checkpoint's `path` is then `.`.
-    #[doc(hidden)]
     #[serde(skip)]
     pub checkpoint_paths: Vec<String>,
     /// Uploaded folders. In a document, these are the `inputs` with `folder: true`.
@@ -182,7 +175,6 @@ pub struct JobOptions {
 /// The user that a run is in its image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ImageUser {
     /// Root of a user namespace, without rights on the machine. The pool's operator must allow it.
     Root,

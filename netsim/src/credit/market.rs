@@ -6,11 +6,11 @@ use crate::node::Node;
 use crate::testing::{place, pool, submission, task};
 use crate::wan::Wan;
 use crate::world::{Job, World};
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{
     Attempt, CreditPolicy, CreditScores, DigestPace, EventKind, Input, LeasePhase, NegotiationConfig, Pin, Record,
     RunNotice, Scores, Submission, TaskState,
 };
-use consensus_core::time::Timestamp;
 use consensus_credit::formula::{DAY_MS, SCORE_MAX};
 use consensus_credit::probe::{Resources, Verdict, judge};
 use consensus_credit::rating::{PUBLISH_EVERY_MS, Ratings};

@@ -1,8 +1,8 @@
 //! One member's credit state, driven as the node's credit service drives it.
 
 use super::{Control, HOUR_MS};
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::Record;
-use consensus_core::time::Timestamp;
 use consensus_credit::probe::Schedule;
 use consensus_credit::{Evidence, EvidenceId, Ledger, Observer, RatingTable, Subject};
 use cpi::ids::MemberId;

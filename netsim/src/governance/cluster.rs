@@ -4,17 +4,17 @@
 use super::oracle::{Oracle, Roll};
 use super::{Bug, Members, STEP_MS};
 use crate::testing::place;
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::membership::{VoteTable, now_for_votes};
-use consensus_core::registry::command::JoinRequest;
-use consensus_core::registry::governance::{Action, Attendance, Contact};
-use consensus_core::registry::internal::{Command, Entry, EntryBody, Statement};
-use consensus_core::registry::kv::MemoryKv;
-use consensus_core::registry::motion::VOTE_LIFETIME_MS;
-use consensus_core::registry::{
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::time::{Monotonic, Now, Timestamp};
+use consensus_registry::command::JoinRequest;
+use consensus_registry::governance::{Action, Attendance, Contact};
+use consensus_registry::internal::{Command, Entry, EntryBody, Statement};
+use consensus_registry::kv::MemoryKv;
+use consensus_registry::membership::{VoteTable, now_for_votes};
+use consensus_registry::motion::VOTE_LIFETIME_MS;
+use consensus_registry::{
     Admission, Genesis, Proposal, RegistryReader, RegistryState, Response, SignedVote, Standing, Summary, Vote,
 };
-use consensus_core::time::{Monotonic, Now, Timestamp};
 use cpi::ids::MemberId;
 use ed25519_dalek::{Signer as _, SigningKey};
 use std::collections::{BTreeMap, BTreeSet};

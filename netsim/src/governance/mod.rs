@@ -8,7 +8,7 @@ mod history;
 mod oracle;
 
 use clap::{Args, ValueEnum};
-use consensus_core::registry::governance::NOTICE_MS_DEFAULT;
+use consensus_registry::governance::NOTICE_MS_DEFAULT;
 use cpi::ids::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,9 +2,9 @@
 //! the true time justify them.
 
 use super::{ADMISSION_CAP, DAY_MS, Members, NOTICE_MS, Outcome};
-use consensus_core::registry::governance::{Action, Attestation, Change, ProposalId};
-use consensus_core::registry::internal::Command;
-use consensus_core::registry::{Proposal, RegistryReader, Standing};
+use consensus_registry::governance::{Action, Attestation, Change, ProposalId};
+use consensus_registry::internal::Command;
+use consensus_registry::{Proposal, RegistryReader, Standing};
 use cpi::dictionary::Dictionary;
 use cpi::dictionary::difference::Difference;
 use cpi::ids::MemberId;

@@ -38,7 +38,6 @@ pub struct TaskRow {
 
 /// The optional columns of a task.
 #[derive(Debug, Clone, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TaskExtra {
     /// Its `max_runtime`, in seconds; `None` for its duration, rounded up to hours.
     pub limit_s: Option<u64>,

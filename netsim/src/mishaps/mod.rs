@@ -25,10 +25,6 @@ pub struct FaultCase {
     happen: fn(&mut Stage) -> AffectedTask,
 }
 
-/// The name of [`FaultCase`] in release 0.1.0.
-#[deprecated(note = "renamed to `FaultCase`")]
-pub type Mishap = FaultCase;
-
 /// All thirty scenarios.
 pub fn all() -> Vec<FaultCase> {
     table::of_the_task().into_iter().chain(table::of_the_regions()).chain(table::of_the_run()).collect()

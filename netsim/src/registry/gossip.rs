@@ -4,15 +4,15 @@
 //! Gossip uses `Wan::gossip_arrivals`. Repairs and disk writes are instantaneous.
 
 use super::Model;
-use consensus_core::envelope::{Envelope, StatementKind};
-use consensus_core::membership::{KeptVote, VoteAction, VoteId, VoteRepairResponse, VoteTable, VoteTaken};
-use consensus_core::registry::internal::{Command, Statement};
-use consensus_core::registry::motion::VOTE_LIFETIME_MS;
-use consensus_core::registry::pending::{
+use consensus_base::envelope::{Envelope, StatementKind};
+use consensus_base::time::{Monotonic, Now, Timestamp};
+use consensus_registry::internal::{Command, Statement};
+use consensus_registry::membership::{KeptVote, VoteAction, VoteId, VoteRepairResponse, VoteTable, VoteTaken};
+use consensus_registry::motion::VOTE_LIFETIME_MS;
+use consensus_registry::pending::{
     Kept, PendingAction, PendingLimits, PendingTable, RepairResponse, StatementId, Taken,
 };
-use consensus_core::registry::{Proposal, RegistryReader, SignedVote, Standing, Vote};
-use consensus_core::time::{Monotonic, Now, Timestamp};
+use consensus_registry::{Proposal, RegistryReader, SignedVote, Standing, Vote};
 use cpi::ids::MemberId;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;

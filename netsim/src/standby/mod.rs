@@ -1,4 +1,4 @@
-//! Scenarios for a region's active node and its standby: the real [`consensus_core::pair::Pair`] under a client's writes.
+//! Scenarios for a region's active node and its standby: the real [`consensus_registry::pair::Pair`] under a client's writes.
 //!
 //! Faults overlap. Heartbeats and the witness's requests and replies are lost, duplicated and delayed by seconds, and a
 //! node can crash between any two actions. At the end all faults are healed, and the pair must be in sync again.
@@ -18,7 +18,6 @@ const RECOVERY_MS: u64 = 40_000;
 
 /// An error to inject between the state machine and its surroundings, to show that the invariants detect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StandbyBug {
     /// The active node completes writes while it is blocked.
     AloneWithoutWitness,

@@ -1,10 +1,10 @@
 //! The providers' calendars with jobs of hours and days: backfill, promises, priorities, shares, predictions, bookings.
 
-use consensus_core::internal::{BookingTerms, CancellationTerms};
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{
-    Booking, BookingOrder, BookingQuery, HostInput, Input, NegotiationConfig, QueuePolicy, Quota, Restrictions,
+    Booking, BookingOrder, BookingQuery, BookingTerms, CancellationTerms, HostInput, Input, NegotiationConfig,
+    QueuePolicy, Quota, Restrictions,
 };
-use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::TaskSpec;
 use cpi::task::job::{JobFeatures, VolumeSite};

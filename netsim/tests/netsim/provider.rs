@@ -1,10 +1,10 @@
 //! Tests of a single provider: repeated asks, releases, restarts between offer and award, quotas and contention.
 
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_core::negotiation::{
     Action, Ask, AskMode, Attempt, Award, Input, Limits, Message, NegotiationConfig, Negotiator, Offer, Restored,
     Target,
 };
-use consensus_core::time::{Monotonic, Now, Timestamp};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{Epoch, Fence, MemberId};
 use cpi::reason::ReasonCode;

@@ -16,7 +16,7 @@ fn main() -> io::Result<()> {
     let compressed = paths.iter().filter_map(|path| Some((path.strip_suffix(".gz")?, format!("/dist{path}"))));
     write_table("files.rs", compressed.collect())?;
 
-    // With a stamp, the program contains the manual; see `internal::Stamp`.
+    // With a stamp, the program contains the manual; see `stamp::Stamp`.
     println!("cargo::rerun-if-env-changed=CAUSEWAY_STAMP");
     if std::env::var_os("CAUSEWAY_STAMP").is_some() {
         return write_table("manual.rs", Vec::new());

@@ -2,11 +2,11 @@
 //! record.
 
 use async_trait::async_trait;
-use consensus_core::registry::Standing;
-use consensus_core::registry::command::MemberUpdate;
-use consensus_core::registry::internal::Command;
-use consensus_core::registry::propose_error::ProposeError;
 use consensus_raft::{RegistryHandle, RegistryStatus};
+use consensus_registry::Standing;
+use consensus_registry::command::MemberUpdate;
+use consensus_registry::internal::Command;
+use consensus_registry::propose_error::ProposeError;
 use cpi::ids::MemberId;
 use node_api::system::Check;
 use node_config::internal::Config;
@@ -82,7 +82,7 @@ pub(super) async fn announce(
             let records = members.borrow_and_update();
             let view = reachability.borrow_and_update();
             records.iter().find(|record| record.member == mesh.me()).and_then(|own| {
-                let addresses = node_mesh::internal::addresses_to_announce(&configured, &own.addresses, &view);
+                let addresses = node_mesh::addresses_to_announce(&configured, &own.addresses, &view);
                 (own.addresses != addresses).then_some((own.revision, addresses))
             })
         };

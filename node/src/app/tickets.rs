@@ -40,7 +40,7 @@ pub(super) async fn serve(
         let host = public_host(address, &mesh_addresses);
         let reachability = mesh.watch_reachability();
         tickets.derive_url(Box::new(move || {
-            let host = node_mesh::internal::public_host(&host, &reachability.borrow())?;
+            let host = node_mesh::public_host(&host, &reachability.borrow())?;
             Some(url_at(&host, address.port(), is_tls))
         }));
     }

@@ -5,8 +5,9 @@ use super::registry::state_in;
 use anyhow::Context as _;
 use clap::Args;
 use node_api::node_file::NodeFile;
-use node_backup::internal::{LastBackup, create_file, has_engine};
-use node_backup::{Backup, BackupError, CheckpointView, Manifest, Sources, Summary};
+use node_backup::{
+    Backup, BackupError, CheckpointView, LastBackup, Manifest, Sources, Summary, create_file, has_engine,
+};
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
 use node_cli::{Context, Reply};

@@ -4,8 +4,8 @@ use crate::app;
 use crate::app::Ended;
 use anyhow::Context as _;
 use clap::Args;
-use consensus_core::registry::FederationPolicy;
-use consensus_core::registry::governance::Rules;
+use consensus_registry::FederationPolicy;
+use consensus_registry::governance::Rules;
 use cpi::identifier::{Cpi, check_enterprise};
 use node_api::members::ApprovalRule;
 pub(crate) use node_api::time::now;
@@ -14,10 +14,10 @@ use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
 use node_config::NodeConfig;
 use node_config::internal::{Config, Loaded};
-use node_membership::internal::{InitialRules, request_rules};
 use node_membership::join::{
     Founding, InitError, InvitationError, JoinError, JoinProgress, Joiner, found_with_approvals, join as join_by_token,
 };
+use node_membership::{InitialRules, request_rules};
 use node_storage::folder::{DataFolder, FolderError};
 use serde_json::json;
 use std::collections::BTreeSet;

@@ -14,7 +14,6 @@ mod standby;
 #[cfg(test)]
 mod tests;
 
-pub use crate::compat::cli::*;
 pub(crate) use daemon::announced;
 
 use clap::{Parser, Subcommand};
@@ -22,7 +21,7 @@ use node_cli::drain::WithDeadline;
 use node_cli::program::{self, UserVerb};
 use node_cli::{adapter, config, dict, doctor, id, member, region, resource, vault};
 use node_cli::{block_on, version};
-use node_commands::internal::WithRemovals;
+use node_commands::WithRemovals;
 use std::process::ExitCode;
 
 /// Regional data centres joined into one computing network.
@@ -156,7 +155,7 @@ enum Command {
     Standby(standby::StandbyCommand),
     /// The storage engine that holds the region's chunks: status, claim, empty.
     #[command(subcommand)]
-    Storage(node_commands::internal::storage::StorageCommand),
+    Storage(node_commands::storage::StorageCommand),
     /// The node's configuration.
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -241,7 +240,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Guest(command) => block_on(node_cli::guest::run(command, context)),
         Command::Order(command) => block_on(node_cli::order::run(command, context)),
         Command::Clock(command) => block_on(node_cli::clock::run(command, context)),
-        Command::Storage(command) => block_on(node_commands::internal::storage::run(command, context)),
+        Command::Storage(command) => block_on(node_commands::storage::run(command, context)),
         Command::Mail(command) => block_on(node_cli::mail::run(command, context)),
         Command::Webhook(command) => block_on(node_cli::webhook::run(command, context)),
         Command::Scheduling(command) => block_on(node_cli::scheduling::run(command, context)),

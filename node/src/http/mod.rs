@@ -3,12 +3,12 @@
 #[cfg(test)]
 mod tests;
 
-pub use crate::compat::http::*;
-
 pub(crate) use axum::http::Extensions;
 
 use crate::app::features;
 use axum::Router;
+use node_http::server::{HttpServer, ServeError};
+use node_http::state::AppState;
 
 /// The OpenAPI document, as `/v1/openapi.json` serves it.
 pub fn document() -> serde_json::Value {
@@ -20,7 +20,7 @@ pub fn router(state: AppState) -> Router {
     let api =
         node_portal::routes::add_to(node_http::server::lazy_router(features::routes, state.clone()), state.clone());
     let api = node_gateway::routes::add_to(api, state.clone());
-    node_streams::internal::serve_apps(api, state)
+    node_streams::serve_apps(api, state)
 }
 
 /// Serves the API on the configured address until [`HttpServer::stop`].

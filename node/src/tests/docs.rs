@@ -2,10 +2,10 @@
 //!
 //! Run with `CAUSEWAY_GOLDEN_WRITE=1` to regenerate the pages.
 
-use crate::http::Code;
 use clap::builder::PossibleValue;
 use clap::{ArgAction, CommandFactory as _};
 use cpi::reason::ReasonCode;
+use node_api::problem::Code;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 

@@ -155,7 +155,7 @@ fn main() -> ExitCode {
             Some("thirty") => thirty::run(or(1, 1_050).max(1) as f64, or(2, 30), or(3, 0), durability).await.map(Some),
             Some("gossip") => gossip::run(or(1, 5).max(2) as usize, or(2, 60) as usize).await.map(Some),
             Some("predict") => {
-                let policy = node::drivers::placement::negotiation_config(&Default::default());
+                let policy = node::app::placement::negotiation_config(&Default::default());
                 predict::run(or(1, 300) as usize, or(2, 1), policy).await.map(Some)
             }
             _ => Ok(None),

@@ -1,6 +1,6 @@
 //! Runs the procedures of `docs/operate/security.md` on real processes.
 
-use consensus::store::{RecordBatch, Records, Table};
+use consensus_store::{RecordBatch, Records, Table};
 use e2e::ring::{Ring, RingOptions, causeway, identifier, items, shell_task, submit, timers};
 use serde_json::{Value, json};
 use std::path::Path;

@@ -296,7 +296,7 @@ async fn the_cli_fails_over_to_a_custodian_and_keeps_the_token_to_itself() {
     assert!(received.contains(&text(&saved["ticket"])) && !received.contains("cwk_"), "{received}");
 
     // A server with another certificate does not get the ticket.
-    let other = adapters::host::Authority::open(&cli.folder.join("authority")).unwrap().issue("other", 1).unwrap();
+    let other = adapter_host::Authority::open(&cli.folder.join("authority")).unwrap().issue("other", 1).unwrap();
     saved["custodians"][1]["certificate"] = json!(other.cert_pem);
     std::fs::write(&file, saved.to_string()).unwrap();
     let refused = cli.command(&["status", &id]).output().await.unwrap();

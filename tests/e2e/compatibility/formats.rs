@@ -1,7 +1,10 @@
 //! Golden bytes of the state machines' messages and rows. The node's crates check their own beside their types.
 
+use consensus_base::{codec, envelope};
 use consensus_billing as billing;
-use consensus_core::{codec, custody, envelope, freshness, membership, negotiation, operation, registry, schedule};
+use consensus_core::{custody, negotiation, operation, schedule};
+use consensus_registry;
+use consensus_registry::{freshness, membership};
 use golden::binary;
 
 /// Asserts that `seal` frames the recorded messages of `name` as the release did.

@@ -1,7 +1,7 @@
 //! A rolling upgrade from an earlier release to this build, under load. Run it with `make upgrade-test`.
 
 use crate::federation::governance::{get, replicated, run};
-use consensus::registry::command::GOVERNANCE_FROM;
+use consensus_registry::command::GOVERNANCE_FROM;
 use e2e::registry::{arrives, status, voters};
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, ended, has, identifier, items, output, shell_task, submit, until,

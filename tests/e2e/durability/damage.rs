@@ -1,6 +1,6 @@
 //! What a node does with rows that it cannot decode.
 
-use consensus::store::{RecordBatch, Records, Table};
+use consensus_store::{RecordBatch, Records, Table};
 use e2e::ring::{Ring, RingOptions, causeway, contains};
 use futures::TryStreamExt as _;
 

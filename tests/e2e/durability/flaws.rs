@@ -1,7 +1,7 @@
 //! A bug injected into the negotiation is caught on real nodes by the same invariant that catches it in the simulator.
 //! Without the bug, the check passes.
 
-use consensus::negotiation::Attempt;
+use consensus_core::negotiation::Attempt;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::Quantity;
 use e2e::ring::{Ring, RingOptions, shell_task, submit};

@@ -1,7 +1,7 @@
 //! Who decides in a federation: holders of enterprise codes, majorities, revoked invitations and locations.
 
 use crate::federation::joining::newcomer;
-use consensus::registry::command::GOVERNANCE_FROM;
+use consensus_registry::command::GOVERNANCE_FROM;
 use e2e::registry::{status, voters};
 use e2e::ring::{Ring, RingOptions, causeway, enterprise, has, items};
 use node_lab::process::NodeProcess;

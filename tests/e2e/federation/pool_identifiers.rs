@@ -1,6 +1,6 @@
 //! Automatic identifiers of pools, in a federation that starts with dictionary release 1.
 
-use consensus::registry::command::GOVERNANCE_FROM;
+use consensus_registry::command::GOVERNANCE_FROM;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, has, identifier, items, until};
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -133,7 +133,7 @@ async fn two_machines_form_one_pool_and_their_runs_survive_restarts() {
     assert!(refusal(join(&ring, "b", &token)).contains("has expired or was used"));
     assert!(refusal(join(&ring, "b", &token[..token.len() - 2])).contains("incomplete"));
     let token = invite(&ring);
-    let mut other_node = adapters::host::enrolment::WorkerToken::decode(&token).unwrap();
+    let mut other_node = adapter_host::enrolment::WorkerToken::decode(&token).unwrap();
     other_node.ca = cpi::ids::ContentDigest::of(b"another node");
     assert!(refusal(join(&ring, "b", &other_node.encode())).contains("is not the node that made the token"));
     assert!(

@@ -3,7 +3,7 @@
 use super::{Federation, GIB, PROVIDER, request};
 use crate::durability::backup::start;
 use crate::money::tariffs::prints;
-use consensus::store::{RecordBatch, Records};
+use consensus_store::{RecordBatch, Records};
 use e2e::hypervisor::POOL;
 use e2e::ring::has;
 use node_cli::Extra;

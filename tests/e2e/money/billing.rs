@@ -1,7 +1,7 @@
 //! Billing with real nodes: buyer and provider hold the same signed amounts, whatever is restarted.
 
 use crate::compatibility::upgrade::{is_first_release, old_program};
-use consensus::store::{RecordBatch, Records};
+use consensus_store::{RecordBatch, Records};
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, contains, ended, has, items, shell_task, submit, timers,
 };

@@ -1,6 +1,6 @@
 //! Settlement with real nodes: from runs to statements, invoices, exports, payments and netting.
 
-use consensus::store::{RecordBatch, Records};
+use consensus_store::{RecordBatch, Records};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, identifier, items, shell_task, submit};
 use node_storage::tables::RECEIPT_INDEX;
 use serde_json::{Value, json};

@@ -13,7 +13,7 @@ pub fn with_extreme(input: &[u8], random: u32) -> Vec<u8> {
         Some(at) => (at, input[at..].iter().take_while(|byte| byte.is_ascii_digit()).count(), value.to_string().into()),
         None => {
             let length = if let marker @ 251..=254 = input[at] { 1 + (2 << (marker - 251)) } else { 1 };
-            (at, length, consensus_core::codec::encode(0, &value).expect("a number").split_off(1))
+            (at, length, consensus_base::codec::encode(0, &value).expect("a number").split_off(1))
         }
     };
     [&input[..at], &number, input.get(at + length..).unwrap_or_default()].concat()

@@ -7,8 +7,8 @@
 //! | `u` | a response to a UDP probe |
 
 use crate::{Target, parts, tagged};
-use node_commands::internal::Address;
-use node_mesh::internal::fuzzing::{announced_after, is_dialable, probe_number, serve_stream};
+use node_commands::Address;
+use node_mesh::testing::fuzzing::{announced_after, is_dialable, probe_number, serve_stream};
 use std::net::IpAddr;
 use std::time::Duration;
 

@@ -15,11 +15,12 @@ use adapter_files::chunks::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, ChunkList, ENTRY_B
 use adapter_files::folder::FileIndex;
 use adapter_stream::exec::{Frame, FrameCodec};
 use bytes::BytesMut;
+use consensus_base::codec;
+use consensus_base::time::Monotonic;
 use consensus_core::catalogue::{PoolDetails, PoolTerms, Subscriber, Update};
+use consensus_core::custody;
 use consensus_core::extension::{Extended, Extensions, Tag, tags};
 use consensus_core::negotiation::{self, ChargingTerms, OpenFrameError, Received, SpotTerms};
-use consensus_core::time::Monotonic;
-use consensus_core::{codec, custody};
 use cpi::ids::{ContentDigest, Epoch, Fence, MemberId, TaskId};
 use cpi::resource::{ComputeClass, Firmness, PriceList, Quantity, VolumePlace};
 use data_encoding::HEXLOWER;

@@ -10,7 +10,7 @@
 //! | `w` | a run's path, to be written on Windows |
 
 use crate::{Target, tagged, texts};
-use adapter_contract::internal::{FABRIC_PREFIX, Fabric, INTERFACES_VARIABLE, is_manifest_refusal, pinned_image};
+use adapter_contract::{FABRIC_PREFIX, Fabric, INTERFACES_VARIABLE, is_manifest_refusal, pinned_image};
 use adapter_files::portable::windows_path;
 use adapter_files::registry::split_image;
 use cpi::dictionary::Dictionary;

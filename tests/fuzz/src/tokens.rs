@@ -11,9 +11,9 @@
 //! | `i`, `I` | the envelope of an invitation; its body |
 
 use crate::{SEPARATOR, Target, edited, parts, tagged};
-use consensus_core::codec;
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::time::Timestamp;
+use consensus_base::codec;
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::RegionPlace;
 use data_encoding::BASE64URL_NOPAD;

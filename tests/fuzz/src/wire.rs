@@ -1,13 +1,13 @@
 //! Frames, commands and signed envelopes between peers.
 
 use crate::{Target, VECTORS};
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::negotiation::{Attempt, Digest, Message, StatementBatch, open_frame, seal_frames};
-use consensus_core::pair::{NodeId, Record, Request};
-use consensus_core::registry::command::JoinRequest;
-use consensus_core::registry::governance::{Action, Attestation, Change, Rules};
-use consensus_core::registry::witness::PairChange;
-use consensus_core::registry::{Command, internal};
+use consensus_registry::command::JoinRequest;
+use consensus_registry::governance::{Action, Attestation, Change, Rules};
+use consensus_registry::pair::{NodeId, Record, Request};
+use consensus_registry::witness::PairChange;
+use consensus_registry::{Command, internal};
 use cpi::ids::{ContentDigest, Epoch, Fence, MemberId, StableKey, TaskId};
 use ed25519_dalek::SigningKey;
 use std::sync::LazyLock;

@@ -7,8 +7,8 @@ use adapter_contract::contract::{
 use adapter_contract::sync::lock;
 use adapter_contract::volume::{VolumeAction, VolumeReport, VolumeRequest};
 use async_trait::async_trait;
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{OwnPool, PriceSchedule, QuoteRequest};
-use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
 use cpi::resource::{ComputeClass, Firmness, GIB, PoolSpec, PriceList, Quantity, ServerClass, VolumePlace};

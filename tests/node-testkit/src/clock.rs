@@ -1,6 +1,6 @@
 //! A wall clock that follows tokio's paused time.
 
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ pub const MONTH_END: Timestamp = Timestamp(1_801_440_000_000);
 const SETTLE: Duration = Duration::from_secs(5);
 
 pub(crate) fn install() {
-    node_api::time::internal::TEST_CLOCK.get_or_init(|| now_ms);
+    node_api::time::TEST_CLOCK.get_or_init(|| now_ms);
 }
 
 fn now_ms() -> u64 {

@@ -2,13 +2,13 @@
 
 use adapter_contract::sync::lock;
 use bytes::Bytes;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::resource::RegionPlace;
 use ed25519_dalek::SigningKey;
 use node_api::time::now;
 use node_membership::known::{KnownMember, KnownMembers};
-use node_mesh::internal::{SimulatedLinks, simulate_links};
+use node_mesh::testing::{SimulatedLinks, simulate_links};
 use node_mesh::{MeshError, MeshHandle, StreamClass};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};

@@ -6,8 +6,8 @@
 use super::cities;
 use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, items, shell_task, submit};
 use anyhow::{Context as _, anyhow, bail};
-use consensus::negotiation::NegotiationConfig;
-use consensus::store::{RecordBatch, Records, Table};
+use consensus_core::negotiation::NegotiationConfig;
+use consensus_store::{RecordBatch, Records, Table};
 use netsim::experiment::Experiment;
 use netsim::input::{ServerRow, TaskRow};
 use netsim::metrics::TaskFacts;

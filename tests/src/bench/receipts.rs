@@ -6,9 +6,9 @@
 use super::tails;
 use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, shell_task, submit, until};
 use anyhow::{Context as _, anyhow, ensure};
-use consensus::store::{RecordBatch, Records};
 use consensus_billing::run::Run;
 use consensus_billing::store::decode_run;
+use consensus_store::{RecordBatch, Records};
 use node_cli::Client;
 use node_storage::tables::{BILLED_RUNS, PROJECT_RUNS, RECEIPT_INDEX};
 use serde_json::{Map, Value, json};

@@ -28,8 +28,15 @@ const WRITERS: &[&str] = &[
     "node/products/volumes/src/snapshots/documents.rs",
 ];
 /// The folders whose code handles admitted tasks. Clients also read documents of other programs.
-const HANDLERS: &[&str] =
-    &["consensus/", "node/workloads/", "node/money/", "node/data/", "node/capacity/supply/", "node/src/"];
+const HANDLERS: &[&str] = &[
+    "consensus/",
+    "node/workloads/",
+    "node/money/",
+    "node/shared/",
+    "node/products/",
+    "node/capacity/supply/",
+    "node/src/",
+];
 const SEARCHES: &[&str] = &[".contains(", ".find(", ".matches(", ".match_indices(", ".windows(", "memmem"];
 
 /// The statements and block headers of `source`, without comments, whitespace and its trailing tests.

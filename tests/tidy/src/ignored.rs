@@ -78,8 +78,8 @@ fn every_ignored_test_belongs_to_a_make_target() {
 fn a_skipped_or_unmatched_test_is_not_selected() {
     let command = "cargo test -- slurm:: --ignored --skip g_short";
 
-    assert!(selects(command, "adapters::slurm::a_conforms"));
-    assert!(!selects(command, "adapters::slurm::g_short_tasks"));
-    assert!(!selects(command, "adapters::vmware::conforms"));
-    assert!(!selects("cargo test -- slurm::", "adapters::slurm::a_conforms"));
+    assert!(selects(command, "adapter_platforms::slurm::a_conforms"));
+    assert!(!selects(command, "adapter_platforms::slurm::g_short_tasks"));
+    assert!(!selects(command, "adapter_platforms::vmware::conforms"));
+    assert!(!selects("cargo test -- slurm::", "adapter_platforms::slurm::a_conforms"));
 }

@@ -19,8 +19,12 @@ const LAYERS: &[(&str, &[&str])] = &[
 /// The one crate of `consensus` that adapters may use. It depends only on `cpi`.
 const GANG: &str = "consensus-gang";
 
-/// Crates that re-export others. Only the tests depend on them, or an edit to one crate would rebuild everything.
-const FACADES: &[&str] = &["consensus", "adapters", "node"];
+/// The folders of `node/`, from the bottom. A crate may depend on those of its own folder and of earlier ones.
+const NODE_LAYERS: &[&str] =
+    &["base", "federation", "shared", "workloads", "capacity", "money", "products", "operations", "interfaces"];
+
+/// The crates that build the programs. Only the tests depend on them, or an edit to one crate would rebuild everything.
+const PROGRAMS: &[&str] = &["adapters", "node"];
 
 /// The sandbox and the SSH server inside it. The plugin host and the runner depend on them.
 const SANDBOX: &[&str] = &["adapter-builtin", "adapter-entry"];
@@ -28,7 +32,9 @@ const SANDBOX: &[&str] = &["adapter-builtin", "adapter-entry"];
 /// Crate, and what it must build without.
 const BUILDS_WITHOUT: &[(&str, &[&str])] = &[
     ("cpi", &["rocksdb", "openraft", "tokio"]),
-    ("consensus-core", &["rocksdb", "openraft", "tokio"]),
+    ("consensus-core", &["consensus-registry", "rocksdb", "openraft", "tokio"]),
+    ("consensus-registry", &["consensus-core", "rocksdb", "openraft", "tokio"]),
+    ("consensus-raft", &["consensus-core"]),
     ("consensus-billing", &["rocksdb", "openraft", "tokio"]),
     ("consensus-credit", &["rocksdb", "openraft", "tokio"]),
     (GANG, &["consensus-core", "rocksdb", "openraft", "tokio"]),
@@ -52,7 +58,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("libp2p_stream", &["node/base/mesh/"]),
     ("openraft", &["consensus/raft/"]),
     ("rocksdb", &["consensus/store/"]),
-    ("bincode", &["consensus/core/src/codec.rs", "tests/golden/"]),
+    ("bincode", &["consensus/base/src/codec.rs", "tests/golden/"]),
     ("landlock", &["adapters/builtin/src/local/"]),
     ("seccompiler", &["adapters/builtin/src/local/"]),
     (
@@ -73,10 +79,17 @@ const CONFINED: &[(&str, &[&str])] = &[
 ];
 
 /// The folders of pure code.
-const PURE: &[&str] =
-    &["cpi/src/", "consensus/core/src/", "consensus/billing/src/", "consensus/credit/src/", "consensus/gang/src/"];
+const PURE: &[&str] = &[
+    "cpi/src/",
+    "consensus/base/src/",
+    "consensus/registry/src/",
+    "consensus/core/src/",
+    "consensus/billing/src/",
+    "consensus/credit/src/",
+    "consensus/gang/src/",
+];
 /// Reads the clocks for the Raft driver. The simulator constructs its `Moment`s without doing so.
-const READS_CLOCKS: &str = "consensus/core/src/freshness/moment.rs";
+const READS_CLOCKS: &str = "consensus/registry/src/freshness/moment.rs";
 /// What pure code may not name, and why.
 const BANNED: &[(&str, &str)] = &[
     ("Instant::now", "the caller passes the time"),
@@ -117,7 +130,7 @@ const SHORT_LIVED_SPAWNS: &str = "
     workloads/runs/src/events.rs:1 workloads/runs/src/ending.rs:2 workloads/runs/src/housekeeping.rs:6 workloads/runs/src/resupply.rs:1
     products/streams/src/apps/links.rs:1 products/streams/src/routes/app_proxy.rs:2 products/datasets/src/settings.rs:1
     operations/scheduling/src/service.rs:1 capacity/supply/src/adapters/conformance.rs:1 capacity/supply/src/adapters/mod.rs:1
-    capacity/supply/src/hosts/driver.rs:1 base/telemetry/src/internal.rs:1 capacity/supply/src/workers/gang/driver.rs:1
+    capacity/supply/src/hosts/driver.rs:1 base/telemetry/src/spawn.rs:1 capacity/supply/src/workers/gang/driver.rs:1
     workloads/runs/src/images.rs:1 workloads/runs/src/renewal.rs:2 workloads/runs/src/starting.rs:3 workloads/runs/src/stall/mod.rs:1
     products/gateway/src/service/models.rs:1 products/gateway/src/service/review.rs:2 products/services/src/polling.rs:1
     products/gateway/src/link.rs:1 products/gateway/src/routes/listener.rs:1 capacity/supply/src/workers/gang/mod.rs:1
@@ -236,8 +249,38 @@ fn dependencies_follow_the_layers() {
         {
             let Some(theirs) = layers.get(other) else { continue };
             let is_allowed = theirs == own || may_use.contains(theirs) || (*own == "adapters" && other == GANG);
-            if !is_allowed || (FACADES.contains(&other) && *own != "tests") {
+            if !is_allowed || (PROGRAMS.contains(&other) && *own != "tests") {
                 problems.push(format!("{} must not depend on {other}", name(package)));
+            }
+        }
+    }
+    fail_on(problems);
+}
+
+/// The position in [`NODE_LAYERS`] of a crate in a folder of `node/`. `None` for other crates, and for the program.
+fn node_layer(package: &serde_json::Value) -> Option<usize> {
+    let manifest = Path::new(package["manifest_path"].as_str().expect("a path")).canonicalize().expect("exists");
+    let folder = manifest.parent()?.strip_prefix(root().join("node")).ok()?.iter().next()?;
+
+    let position = NODE_LAYERS.iter().position(|layer| folder == *layer);
+    assert!(position.is_some(), "{} is in none of the node's layers", name(package));
+    position
+}
+
+#[test]
+fn no_crate_of_the_node_depends_on_a_higher_layer() {
+    let packages = packages();
+    let layers: BTreeMap<&str, usize> =
+        packages.iter().filter_map(|package| Some((name(package), node_layer(package)?))).collect();
+    assert!(layers.len() > NODE_LAYERS.len(), "the node's crates were not found");
+
+    let mut problems = Vec::new();
+    for package in &packages {
+        let Some(&own) = layers.get(name(package)) else { continue };
+        for other in dependencies(package).map(name) {
+            if let Some(&theirs) = layers.get(other).filter(|theirs| **theirs > own) {
+                let [own, theirs] = [own, theirs].map(|layer| NODE_LAYERS[layer]);
+                problems.push(format!("{} in node/{own} must not depend on {other} in node/{theirs}", name(package)));
             }
         }
     }

@@ -1,9 +1,9 @@
 //! The variables by which accelerator runtimes choose their devices.
 
-pub use adapter_machine::internal::visibility::is_among;
+pub use adapter_machine::visibility::is_among;
 
 use super::variables::{CHIPS, Variables, number, text};
-use adapter_machine::internal::visibility::{ROCR, from_zero};
+use adapter_machine::visibility::{ROCR, from_zero};
 use nix::unistd::{AccessFlags, access};
 use std::fs::File;
 use std::path::Path;

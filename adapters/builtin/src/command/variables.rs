@@ -4,7 +4,7 @@ use super::port::Port;
 use super::{devices, fabric};
 use adapter_contract::contract::{RunRequest, chips};
 use adapter_contract::gang::{FIRST_ADDRESS_VARIABLE, RANK_VARIABLE, RANKS_VARIABLE};
-use adapter_machine::internal::Links;
+use adapter_machine::Links;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::str::FromStr;

@@ -18,14 +18,14 @@ use adapter_contract::contract::{
 };
 use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::host::{ChipReport, HostReport, HostRequest, RECHECK_TIMEOUT};
-use adapter_contract::internal::{check_shared_folder, has_shared_folder};
 use adapter_contract::job::{CheckpointFound, FillState, FolderFill, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::Capabilities;
 use adapter_contract::usage::Sample;
 use adapter_contract::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeRequest};
+use adapter_contract::{check_shared_folder, has_shared_folder};
 use adapter_files::log;
-use adapter_machine::internal::{Accelerators, LocalConfig, LocalOptions};
+use adapter_machine::{Accelerators, LocalConfig, LocalOptions};
 use async_trait::async_trait;
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
@@ -185,7 +185,6 @@ impl LocalAdapter {
     }
 
     /// Replaces the networks of the pools that have chosen one. Runs keep theirs.
-    #[doc(hidden)]
     pub fn set_networks(&self, networks: std::collections::BTreeMap<String, Network>) {
         *lock(&self.inner.launcher.networks) = networks;
     }
@@ -398,7 +397,7 @@ impl Adapter for LocalAdapter {
         let files = if has_host_network { files.with(JobFeatures::RANKS) } else { files };
         let software = super::software::features(self.is_offline(), &self.inner.config.read_paths);
         let software = software.with(super::software::cuda_features(self.inner.accelerators.cuda_major()));
-        let files = files.with(adapter_contract::internal::CONFINEMENT_FEATURE);
+        let files = files.with(adapter_contract::CONFINEMENT_FEATURE);
         files.with(JobFeatures::SECRETS).with(JobFeatures::GRACE_PERIOD).with(images).with(software)
     }
 

@@ -2,7 +2,7 @@
 
 use super::{ChipsFile, ImageOptions, LocalAdapter, LocalConfig, LocalOptions, Network, UidRange};
 use adapter_contract::contract::{Adapter, AdapterError};
-use adapter_machine::internal::{Destination, PluginMounts, SandboxOptions};
+use adapter_machine::{Destination, PluginMounts, SandboxOptions};
 use adapter_protocol::plugin::Backend;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
@@ -133,7 +133,6 @@ impl Backend for LocalBackend {
 
 impl LocalBackend {
     /// Like [`Backend::open`]. The described chips then follow `chips_file`.
-    #[doc(hidden)]
     pub async fn open_with_file(
         config: serde_json::Value,
         pools: Vec<PoolSpec>,

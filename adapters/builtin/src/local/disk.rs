@@ -3,7 +3,7 @@
 use super::known::lock;
 use adapter_contract::host::{Problem, Severity};
 use adapter_files::space::Inodes;
-use adapter_machine::internal::Schedule;
+use adapter_machine::Schedule;
 use nix::errno::Errno;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};

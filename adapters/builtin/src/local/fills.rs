@@ -4,8 +4,7 @@
 use adapter_contract::contract::RunKey;
 use adapter_contract::job::{FillState, FolderFill};
 use adapter_contract::sync::lock;
-use adapter_files::cache::FolderCache;
-use adapter_files::cache::internal::{Filling, StreamedParts};
+use adapter_files::cache::{Filling, FolderCache, StreamedParts};
 use adapter_files::inflow::Inflow;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};

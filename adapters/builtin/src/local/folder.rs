@@ -25,7 +25,7 @@
 use super::clock;
 use adapter_contract::contract::{RunEnd, RunKey, RunRequest, RunState};
 use adapter_contract::job::RunOptions;
-use adapter_machine::internal::Grant;
+use adapter_machine::Grant;
 use cpi::reason::{Reason, ReasonCode};
 use serde::{Deserialize, Serialize};
 use std::fs::File;

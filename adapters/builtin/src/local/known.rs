@@ -12,7 +12,7 @@ use super::uids::UidPool;
 use super::{clock, folder};
 use adapter_contract::contract::{AdapterError, RunEnd, RunEvent, RunKey, RunRequest, RunState, Usage};
 use adapter_contract::job::{RunOptions, RunSecrets};
-use adapter_machine::internal::{Accelerators, Grant, LocalConfig};
+use adapter_machine::{Accelerators, Grant, LocalConfig};
 use cpi::reason::{Reason, ReasonCode};
 use std::collections::BTreeMap;
 use std::fs::File;

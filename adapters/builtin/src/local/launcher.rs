@@ -4,7 +4,7 @@ use super::Network;
 use super::folder::Notice;
 use super::supervisor::{LaunchHello, LaunchSettings};
 use adapter_contract::contract::AdapterError;
-use adapter_machine::internal::{LocalConfig, LocalOptions};
+use adapter_machine::{LocalConfig, LocalOptions};
 use cpi::reason::ReasonCode;
 use std::collections::BTreeMap;
 use std::io;

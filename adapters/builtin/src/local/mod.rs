@@ -46,15 +46,10 @@ mod uids;
 mod volumes;
 
 pub use adapter::{LocalAdapter, OpenLocalError};
-#[doc(hidden)] // for the fuzz targets
-pub use adapter_machine::internal::cdi_device_names;
-pub use adapter_machine::internal::{
-    AcceleratorOptions, ChipReader, ChipReading, DeviceOptions, ImageOptions, LocalConfig, LocalOptions, Network,
-    UidRange, Warning,
+pub use adapter_machine::{
+    AcceleratorOptions, ChipReader, ChipReading, ChipsFile, Destination, DeviceOptions, ImageOptions, LocalConfig,
+    LocalOptions, Network, SandboxOptions, UidRange, Warning, cdi_device_names,
 };
-#[doc(hidden)]
-pub use adapter_machine::internal::{ChipsFile, Destination, SandboxOptions};
 pub use backend::LocalBackend;
-#[doc(hidden)] // for the fuzz targets
 pub use container::unpack_image;
 pub use prepare::remove_tree;

@@ -6,7 +6,7 @@ use adapter_contract::contract::{AdapterError, RunKey};
 use adapter_contract::job::{FolderHold, RunMount};
 use adapter_files::cache::{FolderCache, assemble};
 use adapter_files::space::Ledger;
-use adapter_machine::internal::LocalOptions;
+use adapter_machine::LocalOptions;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use std::io;

@@ -4,7 +4,7 @@ use super::Network;
 use adapter_contract::contract::RunRequest;
 use adapter_contract::gang::RANKS_VARIABLE;
 use adapter_contract::role::{ReplicaNetwork, RunRole};
-use adapter_stream::internal::RANKS_SHARE_NETWORK;
+use adapter_stream::RANKS_SHARE_NETWORK;
 
 /// Decides once, before the request is stored, so that every step of the run has the same network.
 pub(super) fn drop_if_impossible(of_pool: Network, request: &mut RunRequest, has_namespaces: bool) {

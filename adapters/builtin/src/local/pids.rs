@@ -65,12 +65,6 @@ impl RunPids<'_> {
         }
     }
 
-    /// The name of [`Self::list_quickly`] in release 0.1.0.
-    #[deprecated(note = "renamed to `list_quickly`")]
-    pub fn glance(&self) -> Vec<i32> {
-        self.list_quickly()
-    }
-
     /// Sends `signal` to each process once.
     pub fn signal(&self, signal: Signal) {
         for pid in self.list() {

@@ -5,7 +5,7 @@ use super::{clock, folder, inputs, shared};
 use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::job::RunOptions;
 use adapter_files::folder::is_pattern;
-use adapter_machine::internal::Grant;
+use adapter_machine::Grant;
 use cpi::reason::ReasonCode;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,7 +1,7 @@
 //! Chooses the launcher's program: the small `causeway-run-supervisor` if it can replace the configured one.
 
-use crate::internal::SUPERVISOR_VERSION;
-use adapter_machine::internal::LocalConfig;
+use crate::SUPERVISOR_VERSION;
+use adapter_machine::LocalConfig;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

@@ -52,7 +52,6 @@ pub(super) fn note_collecting(runs_dir: &Path) {
 
 /// What [`stop_runs`] achieved.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Stopped {
     /// Runs that were asked to stop.
     pub signalled: usize,

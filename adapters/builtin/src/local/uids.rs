@@ -1,6 +1,6 @@
 //! User ids for runs: a range that no other node of this machine uses, and one id of it per run.
 
-use adapter_machine::internal::UidRange;
+use adapter_machine::UidRange;
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;

@@ -16,20 +16,17 @@ pub fn model_code(text: &str) -> Result<String, String> {
 }
 
 /// Fails if `text` cannot name one accelerator, whatever a federation adds to the dictionary.
-#[doc(hidden)]
 pub fn check_model(text: &str) -> Result<(), String> {
     check_in(&dictionary::active(), text)
 }
 
 /// A message if the dictionary lacks `text`, and it is a name or resembles a known code.
-#[doc(hidden)]
 pub fn suspect_model(text: &str) -> Option<String> {
     suspect_in(&dictionary::active(), text)
 }
 
 /// The chips that a federation has added with `name` as their Kubernetes resource or Slurm GRES type. Empty if a built-in
 /// chip has that name too: `nvidia.com/gpu` says nothing about the model.
-#[doc(hidden)]
 pub fn added_with_platform_name<'a>(dictionary: &'a Dictionary, name: &str) -> Vec<&'a Chip> {
     let has_name = |chip: &&Chip| {
         let gres_type = chip.platforms.slurm_gres.as_deref().and_then(|gres| gres.split(':').nth(1));

@@ -84,7 +84,6 @@ pub fn unpack_read_only(archive: &mut dyn Read, root: &Path, limits: Limits) -> 
 
 /// Like [`unpack`], for an archive of unknown length. Only sparse entries can be longer than their archive, so it limits
 /// their holes instead of the total.
-#[doc(hidden)]
 pub fn unpack_stream(archive: &mut dyn Read, root: &Path, into: &str) -> Result<Unpacked, ArchiveError> {
     let options = UnpackOptions::default();
     let writer = Writer { hole_bytes_left: STREAM_HOLE_BYTES_MAX, ..Writer::open(root, &options, None)? };

@@ -21,14 +21,10 @@ mod listing;
 mod tests;
 mod tree;
 
+pub use digests::FileDigests;
+pub use filling::{Filling, StreamedParts};
+pub use listing::InputReader;
 pub use tree::{assemble, mount_point};
-
-#[doc(hidden)]
-pub mod internal {
-    pub use super::digests::FileDigests;
-    pub use super::filling::{Filling, StreamedParts};
-    pub use super::listing::InputReader;
-}
 
 use crate::space::{Claim, Ledger, NoSpace, Occupant};
 use adapter_contract::contract::RunKey;
@@ -62,7 +58,6 @@ const RECENT: Duration = Duration::from_secs(3600);
 
 /// Why a folder cannot be cached.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CacheError {
     /// It does not fit, even after eviction.
     #[error("it needs {needed} in the cache, and the disk has {available} available")]
@@ -87,7 +82,6 @@ impl CacheError {
 
 /// A complete folder.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CachedFolder {
     /// What it is, for operators.
     pub label: String,
@@ -252,7 +246,6 @@ impl FolderCache {
     }
 
     /// Whether a run holds this folder or its draft. It does not block.
-    #[doc(hidden)]
     pub fn is_held(&self, key: &ContentDigest) -> bool {
         lock(&self.state).is_held(key)
     }
@@ -331,7 +324,6 @@ impl FolderCache {
 
     /// Like [`Self::publish`], and links the files that the latest folder of `lineage` has too. A link shows that the
     /// other folder has that file, so one lineage must have one owner.
-    #[doc(hidden)]
     pub fn publish_in_lineage(
         &self,
         key: &ContentDigest,
@@ -390,7 +382,6 @@ impl FolderCache {
     }
 
     /// Like [`Self::parts`], but stores no copy of the files. Only `InputReader` can read the archives.
-    #[doc(hidden)]
     pub fn listed_parts(&self, key: &ContentDigest) -> Result<FolderParts, CacheError> {
         self.split(key, Form::Listing)
     }

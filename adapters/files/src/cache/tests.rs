@@ -103,7 +103,7 @@ fn listed_parts_store_no_copy_and_read_as_an_archive_from_any_offset() {
     assert_eq!(listed.archives[0].digest, ContentDigest::of(&tar));
     assert_eq!(cache.listed_parts(&key(1)).unwrap(), listed);
 
-    let mut reader = internal::InputReader::open(&listed.archives[0].source).unwrap();
+    let mut reader = InputReader::open(&listed.archives[0].source).unwrap();
     for offset in (0..tar.len()).step_by(700).chain([1, tar.len(), 200_000]) {
         let end = tar.len().min(offset + 700);
         assert_eq!(reader.piece_blocking(offset as u64, 700).unwrap(), &tar[offset..end], "at {offset}");
@@ -194,7 +194,7 @@ fn no_file_is_linked_through_a_symbolic_link() {
 }
 
 /// A folder with a large file and a small one, its parts, and their stream.
-fn streamed_folder(dir: &Path) -> (internal::StreamedParts, Vec<u8>) {
+fn streamed_folder(dir: &Path) -> (StreamedParts, Vec<u8>) {
     let cache = FolderCache::open(&dir.join("source"), 0).unwrap();
     cache.hold(key(1), run(1)).unwrap();
     let (draft, _reservation) = cache.begin(&key(1), 0).unwrap();
@@ -206,7 +206,7 @@ fn streamed_folder(dir: &Path) -> (internal::StreamedParts, Vec<u8>) {
     let parts = cache.parts(&key(1)).unwrap();
     let contents: Vec<_> = parts.files.iter().chain(&parts.archives).map(|it| fs::read(&it.source).unwrap()).collect();
     let lengths: Vec<u64> = contents.iter().map(|content| content.len() as u64).collect();
-    (internal::StreamedParts::new(parts, &lengths).unwrap(), contents.concat())
+    (StreamedParts::new(parts, &lengths).unwrap(), contents.concat())
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn a_stream_resumes_within_a_file_or_at_an_archive_and_starts_again_after_damage
     let draft = dir.path().join("draft");
     fs::create_dir(&draft).unwrap();
     fs::write(draft.join("stale"), "").unwrap();
-    let open = || internal::Filling::open(&draft, parts.clone()).unwrap();
+    let open = || Filling::open(&draft, parts.clone()).unwrap();
     let (resumed_at, in_small) = (64 << 20, stream.len() - 50_000);
 
     // A large file continues where it stopped, unless a power cut has damaged it.
@@ -250,7 +250,7 @@ fn a_stated_digest_saves_hashing_unless_its_file_was_replaced_or_the_backend_may
     let cache = FolderCache::open(dir.path(), 0).unwrap();
     cache.hold(key(1), run(1)).unwrap();
     let (draft, _reservation) = cache.begin(&key(1), 0).unwrap();
-    let mut digests = internal::FileDigests::default();
+    let mut digests = FileDigests::default();
     for name in ["kept", "replaced", "new"] {
         File::create(draft.join(name)).unwrap().set_len(64 << 20).unwrap();
         digests.add(&draft, name, key(9));

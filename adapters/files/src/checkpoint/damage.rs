@@ -25,7 +25,6 @@ const CRASH_REPORTS: [&str; 6] =
 
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Ending {
     /// With exit code 0, or with 75, which requests a retry.
     Orderly,

@@ -58,7 +58,6 @@ struct LastCheckpoint {
 }
 
 /// The ranks that have a share in each save.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Writers {
     pub(super) ranks: Vec<usize>,
@@ -67,7 +66,6 @@ pub struct Writers {
 }
 
 /// Why the ranks' archives were not combined.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum CombineError {
     #[error("the ranks are at different steps of {name:?}, so the previous checkpoint stays")]
@@ -100,7 +98,6 @@ fn store(file: &Path, json: &[u8]) -> io::Result<()> {
 
 /// If a gang starts from a checkpoint, records in the run's `folder` which ranks saved that. The next one needs them all.
 /// Call this before [`GangProgress::keep_in`]. Blocking.
-#[doc(hidden)]
 pub fn note_restored(request: &RunRequest, folder: &Path) -> io::Result<()> {
     let file = folder.join(STATE);
     let restored = request.inputs.iter().find(|input| input.path == RESTORED_INPUT);
@@ -170,7 +167,6 @@ impl GangProgress {
     }
 
     /// Records a failure of [`combine_saves`].
-    #[doc(hidden)]
     pub fn refused(&mut self, error: &CombineError) {
         if matches!(error, CombineError::DifferentSteps { .. }) {
             let was_restless = self.mismatch.is_some_and(|mismatch| mismatch.is_restless);
@@ -212,13 +208,11 @@ impl GangProgress {
     }
 
     /// The ranks that have a share in each save.
-    #[doc(hidden)]
     pub fn writers(&self) -> Writers {
         Writers { ranks: self.alignment.writers(), is_in_doubt: self.alignment.is_in_doubt || self.needs_names }
     }
 
     /// Keeps this state in the run's `folder`, and at the first call continues from what is there. Reads a small file.
-    #[doc(hidden)]
     pub fn keep_in(&mut self, folder: &Path) {
         if self.file.is_none() {
             let stored = std::fs::read(self.file.insert(folder.join(STATE))).unwrap_or_default();
@@ -269,7 +263,6 @@ pub fn combine(
 }
 
 /// Like [`combine`], and records the [`GangProgress::writers`] for the run that restores it.
-#[doc(hidden)]
 pub fn combine_saves(
     parts: Vec<(usize, CheckpointFound)>,
     writers: &Writers,

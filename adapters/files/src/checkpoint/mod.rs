@@ -32,10 +32,8 @@ pub use damage::Ending;
 pub(crate) use deletions::agreed_deletions;
 pub use monitor::Monitor;
 pub use restore::{RESTORED_INPUT, clear_for_restore, restored_folder};
-#[doc(hidden)]
 pub use restore::{restored_in_chunks, reusable_bytes};
 pub use schedule::{Attempt, Schedule, interval_ms};
-#[doc(hidden)]
 pub use selection::{RESTORED_ASIDE, Selection};
 pub(crate) use tree::is_log_name;
 
@@ -216,7 +214,6 @@ impl Checkpoints {
     }
 
     /// Saves chunks and a descriptor, for [`crate::delivery`], in place of an archive.
-    #[doc(hidden)]
     #[must_use]
     pub fn in_chunks(mut self, in_chunks: bool) -> Self {
         self.in_chunks = in_chunks;
@@ -224,7 +221,6 @@ impl Checkpoints {
     }
 
     /// Saves only a part of the run's folder. The selection must have been prepared.
-    #[doc(hidden)]
     #[must_use]
     pub fn selecting(mut self, selection: Option<Selection>) -> Self {
         self.selection = selection.map(|selection| Arc::new(selection.with_inputs(&self.store)));
@@ -296,7 +292,6 @@ impl Checkpoints {
 
     /// Like [`Self::stage`], for a run that the caller has paused. Calls `resume` as soon as the run may continue. If
     /// that is not before the end, it is not called.
-    #[doc(hidden)]
     pub fn stage_paused(
         &self,
         attempt: Attempt,

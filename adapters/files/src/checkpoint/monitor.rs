@@ -82,7 +82,6 @@ impl Monitor {
     }
 
     /// Whether the caller must pause the run for the attempt that the last poll returned.
-    #[doc(hidden)]
     pub fn needs_pause(&self, attempt: Attempt) -> bool {
         attempt != Attempt::Live || self.has_active_database
     }

@@ -35,7 +35,6 @@ pub fn clear_for_restore(root: &Path, archive: &RunArchive) -> Result<(), Archiv
 }
 
 /// The length of a checkpoint folder's files, if a restore could reuse one of them, and otherwise 0.
-#[doc(hidden)]
 pub fn reusable_bytes(root: &Path, checkpoint: &RunCheckpoint) -> io::Result<u64> {
     // The run's own folder also has its outputs, and must stay where it is.
     if checkpoint.path == "." {
@@ -48,7 +47,6 @@ pub fn reusable_bytes(root: &Path, checkpoint: &RunCheckpoint) -> io::Result<u64
 }
 
 /// The checkpoint that one of a run's archives stands for, if its `file` is a descriptor.
-#[doc(hidden)]
 pub fn restored_in_chunks(archive: &RunArchive, file: &Path) -> Option<Restore> {
     if archive.input != RESTORED_INPUT {
         return None;

@@ -2,7 +2,7 @@
 
 use super::OBJECT_BYTES_MAX;
 use crate::remote::http::{Failure, Refusal, client_builder, next_piece};
-use crate::remote::internal::{Retries, RetryPolicy};
+use crate::remote::{Retries, RetryPolicy};
 use adapter_contract::sync::lock;
 use cpi::reason::{Reason, ReasonCode};
 use reqwest::{Client, Method, RequestBuilder, Url, redirect};

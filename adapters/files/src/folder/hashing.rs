@@ -4,7 +4,6 @@ use cpi::ids::ContentDigest;
 use std::io::{self, BufReader, Read, Write};
 
 /// SHA-256 in assembly, for bulk data.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct Hasher(ring::digest::Context);
 
@@ -14,7 +13,6 @@ impl Default for Hasher {
     }
 }
 
-#[doc(hidden)]
 impl Hasher {
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);

@@ -123,7 +123,6 @@ impl Manifest {
     }
 
     /// The same folder with other names for its parts. Its encoding has the same length.
-    #[doc(hidden)]
     #[must_use]
     pub fn renamed(mut self, name_of: &dyn Fn(ContentDigest) -> ContentDigest) -> Self {
         let archives = self.archives.iter_mut().map(|part| &mut part.digest);

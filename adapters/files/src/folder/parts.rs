@@ -295,11 +295,9 @@ pub fn split(entries: &[Entry], progress: &(dyn Fn(u64) + Sync)) -> Result<(Part
 }
 
 /// The chunks of large archives, by their SHA-256. Each list comes from the same read as its digest.
-#[doc(hidden)]
 pub type ArchiveChunks = BTreeMap<ContentDigest, ChunkList>;
 
 /// Like [`split`], and adds to `chunks`.
-#[doc(hidden)]
 pub fn split_for_upload(
     entries: &[Entry],
     progress: &(dyn Fn(u64) + Sync),

@@ -49,7 +49,6 @@ pub struct Scan {
 
 /// A [`Scan`] with modification times, and with what it includes that a user may not expect.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Listing {
     /// The entries.
     pub scan: Scan,
@@ -58,7 +57,6 @@ pub struct Listing {
     /// Entries of a named folder that Git ignores.
     pub ignored_by_git: Vec<PathBuf>,
     /// What DVC manages in a dataset, and has not checked out.
-    #[doc(hidden)]
     pub missing_from_dvc: Vec<PathBuf>,
     /// One for each entry.
     times: Vec<(i64, u32)>,
@@ -78,7 +76,6 @@ impl Listing {
     }
 
     /// Like [`Self::split`], and adds to `chunks`.
-    #[doc(hidden)]
     pub fn split_for_upload(
         &self,
         into: &str,
@@ -115,7 +112,6 @@ pub fn list_up_to(selection: &Selection<'_>, follows_links: bool, entries_max: u
 }
 
 /// Like [`list_up_to`], and includes what DVC manages although Git ignores it.
-#[doc(hidden)]
 pub fn list_dataset(selection: &Selection<'_>, follows_links: bool, entries_max: u64) -> Result<Listing, ArchiveError> {
     list_with(selection, Options { follows_links, entries_max, includes_dvc: true })
 }

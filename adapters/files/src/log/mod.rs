@@ -2,7 +2,6 @@
 
 mod escapes;
 mod file;
-#[doc(hidden)]
 pub mod gang;
 mod gaps;
 mod index;

@@ -49,7 +49,6 @@ pub struct Ending {
     /// Set if its folders will be combined with those of other ranks.
     pub rank: Option<Rank>,
     /// Whether large outputs are returned as descriptors, for [`crate::delivery`].
-    #[doc(hidden)]
     pub in_chunks: bool,
 }
 

@@ -27,7 +27,6 @@ const DETAIL_CHARS_MAX: usize = 600;
 /// The report of one run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Report {
     /// Outputs that were not delivered as the task asked.
     pub outputs: Vec<OutputNote>,
@@ -84,7 +83,6 @@ impl Report {
 
 /// An output that was not delivered as asked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct OutputNote {
     /// The output.
     pub path: String,
@@ -97,7 +95,6 @@ pub struct OutputNote {
 /// What happened to an output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum NoteKind {
     /// It was delivered without one of its entries.
     EntrySkipped,
@@ -118,7 +115,6 @@ pub enum NoteKind {
 /// The files that a run left behind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LeftBehind {
     /// How many there were.
     pub files: u64,
@@ -150,7 +146,6 @@ impl LeftBehind {
 
 /// A file that a run left behind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LeftFile {
     /// Relative to the run's folder.
     pub path: String,
@@ -162,7 +157,6 @@ pub struct LeftFile {
 
 /// An archive in the provider's artifact store that the origin fetches on request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct KeptArchive {
     /// SHA-256 of the content.
     pub digest: ContentDigest,

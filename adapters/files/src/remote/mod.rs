@@ -17,15 +17,11 @@ mod tests;
 mod upload;
 mod walk;
 
-/// The downloader, for the clients of hubs.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::checksum::Checksum;
-    pub use super::fetch::{Expected, Headers, OUTAGE_MAX, Source, fetch};
-    pub use super::http::{Failure, client_builder, disk_failure};
-    pub use super::retry::{Retries, RetryPolicy};
-    pub use super::source::is_expired_redirect;
-}
+pub use checksum::Checksum;
+pub use fetch::{Expected, Headers, OUTAGE_MAX, Source, fetch};
+pub use http::{Failure, client_builder, disk_failure};
+pub use retry::{Retries, RetryPolicy};
+pub use source::is_expired_redirect;
 
 use crate::space::Claim;
 use cpi::reason::{Reason, ReasonCode};
@@ -107,7 +103,6 @@ pub fn download_except(
 }
 
 /// Like [`download_except`], and grows `claim` before it writes: by the announced lengths, or else as the bytes arrive.
-#[doc(hidden)]
 pub fn download_with_claim(
     root: &Path,
     downloads: &[Download],
@@ -157,7 +152,6 @@ pub fn upload_each(
 }
 
 /// Like [`upload_each`]. A rank other than the first sends only what it has written, and replaces no other rank's object.
-#[doc(hidden)]
 pub fn upload_of_rank(
     root: &Path,
     uploads: &[Upload],

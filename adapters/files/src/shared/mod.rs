@@ -18,7 +18,7 @@ mod writes;
 
 pub use member::{Member, worse_ending};
 
-use adapter_contract::internal::{SHARED_ABANDONED_DAYS, SHARED_PREFIX};
+use adapter_contract::{SHARED_ABANDONED_DAYS, SHARED_PREFIX};
 use cpi::reason::{Reason, ReasonCode};
 use std::fs::{self, DirBuilder};
 use std::io;

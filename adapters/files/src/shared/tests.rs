@@ -3,7 +3,7 @@
 use super::*;
 use crate::checkpoint::Ending;
 use adapter_contract::contract::RunKey;
-use adapter_contract::internal::shared_name;
+use adapter_contract::shared_name;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use std::fs::File;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};

@@ -67,7 +67,6 @@ pub async fn enrol(token: &WorkerToken, name: &str) -> Result<Enrolled, EnrolErr
 }
 
 /// Like [`enrol`], and also returns the proxy's `HOST:PORT` if the connection went through it.
-#[doc(hidden)]
 pub async fn enrol_with_proxy(token: &WorkerToken, name: &str) -> Result<(Enrolled, Option<String>), EnrolError> {
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let request = Request { secret: token.secret, name: name.to_owned(), public_key: key.public_key_raw().to_vec() };

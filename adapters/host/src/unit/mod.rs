@@ -3,7 +3,7 @@
 mod status;
 mod swap;
 
-pub use adapter_contract::internal::SwapError;
+pub use adapter_contract::SwapError;
 
 use crate::config::{Launch, PluginSpec, Timing, Versions};
 use crate::copies::CopyGuard;

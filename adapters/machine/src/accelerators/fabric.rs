@@ -6,7 +6,7 @@ use super::grant::{Grant, Passthrough};
 use crate::links::Links;
 use crate::network::Network;
 use adapter_contract::host::Severity;
-use adapter_contract::internal::{FABRIC_FILES, Fabric};
+use adapter_contract::{FABRIC_FILES, Fabric};
 use std::path::PathBuf;
 
 /// A grant with the pool's variables and files, and with the site's own files. It has no devices yet.

@@ -31,13 +31,12 @@ pub use reload::ChipsFile;
 use crate::network::Network;
 use crate::warning::Warning;
 use adapter_contract::contract::{AdapterError, RunRequest, chips};
-use adapter_contract::dictionary;
 use adapter_contract::gang::RANKS_VARIABLE;
 use adapter_contract::host::{ChipReport, HostReport};
-use adapter_contract::internal::CONFINED_CHIPS_VARIABLE;
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::sync::lock;
 use adapter_contract::usage::ChipSample;
+use adapter_contract::{CONFINED_CHIPS_VARIABLE, dictionary};
 use checks::Checks;
 use cpi::dictionary::generic_model;
 use cpi::reason::ReasonCode;
@@ -147,7 +146,6 @@ impl Accelerators {
     }
 
     /// The major version of CUDA that NVIDIA's driver supports, if the machine has one.
-    #[doc(hidden)]
     pub fn cuda_major(&self) -> Option<u8> {
         lock(&self.checks.sources).values().flatten().find_map(|found| found.cuda.as_ref()?.cuda_major())
     }

@@ -2,8 +2,7 @@
 
 use super::reload::ChipsFile;
 use adapter_contract::chips::{check_model, model_code};
-use adapter_contract::dictionary;
-use adapter_contract::internal::Fabric;
+use adapter_contract::{Fabric, dictionary};
 use cpi::resource::{ChipKind, ChipModel, PoolSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +11,6 @@ use std::path::{Path, PathBuf};
 /// How the `local` backend finds accelerators. Start from `default()`, which detects none.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct AcceleratorOptions {
     /// Whether to detect accelerators and assign them to runs.
     pub detect: bool,
@@ -26,11 +24,9 @@ pub struct AcceleratorOptions {
     pub devices: DeviceOptions,
     /// The pools at the start. Their classes narrow a family of models.
     #[serde(skip)]
-    #[doc(hidden)]
     pub pools: Vec<PoolSpec>,
     /// The file from which `devices.chips` is read again when it changes.
     #[serde(skip)]
-    #[doc(hidden)]
     pub chips_file: Option<ChipsFile>,
 }
 
@@ -43,7 +39,6 @@ impl AcceleratorOptions {
 /// The `devices` table of the `local` backend's settings. Start from `default()`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct DeviceOptions {
     /// Whether declared chips are offered only if the machine has devices of their model. Default false.
     pub required: bool,
@@ -59,9 +54,7 @@ pub struct DeviceOptions {
     /// The time after which that check has failed, in ms. Default 15 minutes.
     pub check_timeout_ms: u64,
     /// The time after which an idle machine repeats that check, in ms. Default 0: never.
-    #[doc(hidden)]
     pub check_interval_ms: u64,
-    #[doc(hidden)]
     pub fabric: Fabric,
 }
 
@@ -135,13 +128,11 @@ impl DeviceOptions {
     }
 
     /// The model of each entry of `chips`, as it is written.
-    #[doc(hidden)]
     pub fn models(&self) -> impl Iterator<Item = &str> {
         self.chips.iter().map(|set| set.model.as_str())
     }
 
     /// The models in `chips` whose entries are not used, each with the reason. The dictionary may gain them later.
-    #[doc(hidden)]
     pub fn unresolved(&self) -> impl Iterator<Item = (&str, String)> {
         self.chips.iter().filter_map(|set| Some((set.model.as_str(), set.resolve().err()?)))
     }

@@ -20,7 +20,6 @@ const PAUSE_AFTER_HANG: Duration = Duration::from_secs(600);
 
 /// The usage of one device.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ChipReading {
     /// NVIDIA's UUID, Ascend's physical id, or AMD's PCI address.
     pub id: String,

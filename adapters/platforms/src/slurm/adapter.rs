@@ -25,7 +25,6 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
-use adapter_contract::internal::{SHARED_DIR_VARIABLE, has_shared_folder};
 use adapter_contract::job::{AVOID_HOSTS_VARIABLE, ORIGIN_VARIABLE};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{Capabilities, InventoryEvent, Reservation, ReserveRequest};
@@ -33,6 +32,7 @@ use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
 use adapter_contract::ticket::{DIR_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RELAY_VARIABLE, RunnerTicket};
 use adapter_contract::volume::{VolumeAction, VolumeReport, VolumeRequest};
+use adapter_contract::{SHARED_DIR_VARIABLE, has_shared_folder};
 use async_trait::async_trait;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, PoolSpec, Quantity, VolumePlace};

@@ -3,7 +3,7 @@
 
 use super::site::Site;
 use adapter_contract::contract::{RunKey, RunRequest};
-use adapter_contract::internal::pinned_image;
+use adapter_contract::pinned_image;
 use adapter_contract::sync::lock;
 use adapter_files::registry::{look_up_tag, split_image};
 use reqwest::Client;

@@ -54,6 +54,5 @@ mod volumes;
 
 pub use adapter::SlurmAdapter;
 pub use backend::SlurmBackend;
-#[doc(hidden)] // for the fuzz targets
 pub use commands::fuzzing;
 pub use config::SlurmConfig;

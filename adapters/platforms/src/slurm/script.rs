@@ -7,8 +7,8 @@ use super::downloads::SWEEP_FUNCTION;
 use super::site::{ImageRuntime, Site};
 use adapter_contract::bootstrap::fetch_runner_function;
 use adapter_contract::contract::{AdapterError, RunRequest};
-use adapter_contract::internal::{FABRIC_FILES, pinned_image};
 use adapter_contract::ticket::{PROXY_VARIABLE, RELAY_VARIABLE, RUN_VARIABLE};
+use adapter_contract::{FABRIC_FILES, pinned_image};
 use cpi::reason::ReasonCode;
 
 /// Where the runner is mounted in a container.

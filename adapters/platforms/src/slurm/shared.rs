@@ -4,7 +4,7 @@
 
 use super::script::quote;
 use adapter_contract::contract::{RunKey, RunRequest};
-use adapter_contract::internal::{SHARED_ABANDONED_DAYS, SHARED_PREFIX, has_shared_folder, shared_name};
+use adapter_contract::{SHARED_ABANDONED_DAYS, SHARED_PREFIX, has_shared_folder, shared_name};
 
 /// What the plugin remembers of a run with a shared folder.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ pub(super) fn deletion_name(key: &RunKey) -> String {
 mod tests {
     use super::*;
     use crate::slurm::stand_in::request;
-    use adapter_contract::internal::SHARED_FOLDER_VARIABLE;
+    use adapter_contract::SHARED_FOLDER_VARIABLE;
     use std::fs::File;
     use std::path::PathBuf;
 

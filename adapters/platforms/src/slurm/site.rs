@@ -6,9 +6,9 @@
 use super::commands::CommandSettings;
 use super::config::{DOWNLOAD, SlurmConfig};
 use super::token::TokenSource;
+use adapter_contract::Fabric;
 use adapter_contract::chips::ChipNames;
 use adapter_contract::contract::AdapterError;
-use adapter_contract::internal::Fabric;
 use cpi::reason::ReasonCode;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

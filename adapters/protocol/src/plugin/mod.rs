@@ -70,7 +70,6 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// For a worker, the file by which its node tells it from copies of its folder.
-    #[doc(hidden)]
     fn lineage_file(&self) -> Option<std::path::PathBuf> {
         None
     }

@@ -6,7 +6,7 @@ use crate::inner::Inner;
 use crate::{is_token, proto};
 use adapter_contract::run_key::key_of;
 use adapter_contract::sync::lock;
-use consensus_gang::internal::RankReport;
+use consensus_gang::RankReport;
 use proto::RankPhase;
 use std::sync::Arc;
 use std::time::Duration;

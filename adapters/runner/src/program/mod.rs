@@ -24,7 +24,7 @@ mod transfers;
 mod tunnel;
 mod volumes;
 
-use adapter_builtin::internal::{NetworkHolder, OwnMounts};
+use adapter_builtin::{NetworkHolder, OwnMounts};
 use adapter_contract::ticket::{
     CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RELAY_VARIABLE, RUN_VARIABLE,
     TOKEN_VARIABLE, URL_VARIABLE, VOLUMES_VARIABLE,

@@ -5,7 +5,7 @@
 //! for every run, and nothing that walks or deletes the runner's folder enters it.
 
 use crate::proto;
-use adapter_builtin::internal::OwnMounts;
+use adapter_builtin::OwnMounts;
 use adapter_contract::job::RunMount;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};

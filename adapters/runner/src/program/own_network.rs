@@ -1,10 +1,10 @@
 //! Gives a service's replica a network of its own, so that other jobs on its machine cannot call it.
 
 use super::platform::has_pod_network;
+use adapter_builtin::NetworkHolder;
 use adapter_builtin::command::variables::Variables;
-use adapter_builtin::internal::NetworkHolder;
 use adapter_contract::role::{ReplicaNetwork, RunRole};
-use adapter_stream::internal::RANKS_SHARE_NETWORK;
+use adapter_stream::RANKS_SHARE_NETWORK;
 use std::io;
 use std::path::Path;
 use std::process::Command;

@@ -2,8 +2,8 @@
 //! `HOME`. A pod gets its entry from the Kubernetes plugin.
 
 use super::platform::is_slurm;
+use adapter_builtin::OwnMounts;
 use adapter_builtin::command::variables::Variables;
-use adapter_builtin::internal::OwnMounts;
 use nix::unistd::{getegid, geteuid};
 use std::fs::read_to_string;
 use std::io;

@@ -1,6 +1,6 @@
 //! The processes of the command, which are all descendants of the runner.
 
-use adapter_builtin::internal::NetworkHolder;
+use adapter_builtin::NetworkHolder;
 use adapter_builtin::local::pids::{Descent, RunPids};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::time::ClockId;

@@ -2,10 +2,10 @@
 
 pub mod training;
 
-use adapters::conformance::CaseResult;
-use adapters::conformance::results::{BackendResults, Exceptions, complaints};
-use adapters::contract::{Adapter as _, RunEnd, RunKey, RunRequest, RunState};
-use adapters::local::{LocalAdapter, LocalConfig};
+use adapter_builtin::local::{LocalAdapter, LocalConfig};
+use adapter_contract::contract::{Adapter as _, RunEnd, RunKey, RunRequest, RunState};
+use adapter_host::conformance::CaseResult;
+use adapter_host::conformance::results::{BackendResults, Exceptions, complaints};
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::{ComputeClass, Firmness, PoolSpec, PriceList, Quantity, ServerClass};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! A run that behaves like a training loop under torchrun, behind a shell and `tee`.
 
-use adapters::contract::RunRequest;
+use adapter_contract::contract::RunRequest;
 
 /// Like torchrun, passes SIGTERM to its worker's whole process group.
 const LAUNCHER: &str = "

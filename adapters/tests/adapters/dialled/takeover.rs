@@ -53,7 +53,8 @@ async fn replicas_that_receive_files_get_all_calls_of_a_run_in_one_process() {
     let (source, content) = (site.dir.path().join("input"), vec![7; 3 << 20]);
     std::fs::write(&source, &content).unwrap();
     let digest = ContentDigest::of(&content);
-    wanted.inputs = vec![adapters::contract::RunInput { path: "in".to_owned(), source, digest, executable: false }];
+    wanted.inputs =
+        vec![adapter_contract::contract::RunInput { path: "in".to_owned(), source, digest, executable: false }];
     far.submit(wanted.clone()).await.unwrap();
     for _ in 0..4 {
         assert!(far.status(wanted.key).await.unwrap().is_some());

@@ -1,7 +1,7 @@
 //! The plugin against an API server whose lists are slow or fail.
 
 use super::{Fault, Setting, SimulatedApiServer, plugin};
-use adapters::contract::Adapter as _;
+use adapter_contract::contract::Adapter as _;
 use cpi::reason::ReasonCode;
 use serde_json::json;
 

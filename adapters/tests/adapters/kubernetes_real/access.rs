@@ -1,8 +1,8 @@
 //! Credentials, admission, and an API server that stops responding.
 
 use super::cluster::{code, end, folder, open, open_with, request, run, until};
-use adapters::contract::{Adapter as _, RunState};
-use adapters::vault::Secret;
+use adapter_contract::contract::{Adapter as _, RunState};
+use adapter_contract::vault::Secret;
 use cpi::reason::ReasonCode;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

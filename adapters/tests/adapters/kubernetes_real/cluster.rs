@@ -1,9 +1,9 @@
 //! Helpers that connect the plugin to the cluster and submit runs.
 
-use adapters::contract::{Adapter, RunEnd, RunKey, RunRequest, RunState};
-use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
-use adapters::runner::{GatewayConfig, RunnerGateway};
-use adapters::vault::{Secret, Vault};
+use adapter_contract::contract::{Adapter, RunEnd, RunKey, RunRequest, RunState};
+use adapter_contract::vault::{Secret, Vault};
+use adapter_host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
+use adapter_runner::{GatewayConfig, RunnerGateway};
 use cpi::ids::{ContentDigest, Epoch, Fence, MemberId, TaskId};
 use cpi::reason::ReasonCode;
 use cpi::resource::{ComputeClass, Firmness, PoolSpec, PriceList, Quantity};

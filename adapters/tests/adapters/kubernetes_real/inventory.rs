@@ -1,9 +1,9 @@
 //! The inventory that the plugin reports: accelerator partitions and PersistentVolumeClaims.
 
 use super::cluster::{TIMEOUT, administrator, end, open, open_with, request, until};
-use adapters::contract::{Adapter as _, RunState};
-use adapters::host::PluginAdapter;
-use adapters::resources::InventoryEvent;
+use adapter_contract::contract::{Adapter as _, RunState};
+use adapter_contract::resources::InventoryEvent;
+use adapter_host::PluginAdapter;
 use cpi::reason::ReasonCode;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Throughput of short Jobs through the plugin, compared with `kubectl`.
 
 use super::cluster::{administrator, open, request};
-use adapters::contract::{Adapter as _, RunKey, RunRequest, RunState};
-use adapters::host::PluginAdapter;
+use adapter_contract::contract::{Adapter as _, RunKey, RunRequest, RunState};
+use adapter_host::PluginAdapter;
 use std::path::PathBuf;
 use std::time::Duration;
 

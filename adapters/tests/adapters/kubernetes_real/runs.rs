@@ -1,7 +1,7 @@
 //! Run behaviour beyond the conformance suite: node selection, failure reasons and recovery.
 
 use super::cluster::{administrator, code, end, open, request, run, until};
-use adapters::contract::{Adapter as _, LogStream, RunRequest, RunState};
+use adapter_contract::contract::{Adapter as _, LogStream, RunRequest, RunState};
 use cpi::reason::ReasonCode;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,8 +1,8 @@
 //! Where the real scheduler puts runs, why they wait, and how they get their runner.
 
 use super::cluster::{Cluster, code, end, eventually, open, open_with, request, run, runner, tag, until};
-use adapters::contract::{Adapter as _, RunKey, RunState};
-use adapters::resources::InventoryEvent;
+use adapter_contract::contract::{Adapter as _, RunKey, RunState};
+use adapter_contract::resources::InventoryEvent;
 use cpi::reason::ReasonCode;
 use serde_json::{Value, json};
 

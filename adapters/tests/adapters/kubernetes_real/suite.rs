@@ -2,9 +2,10 @@
 
 use super::cluster::{Cluster, TIMEOUT, administrator, open, open_with, pod_timeout, request, run};
 use crate::common;
-use adapters::conformance::results::BackendResults;
-use adapters::conformance::{self, Behaviour, Options};
-use adapters::contract::{Adapter as _, RunKey};
+use adapter_contract::contract::{Adapter as _, RunKey};
+use adapter_host::conformance;
+use adapter_host::conformance::results::BackendResults;
+use adapter_host::conformance::{Behaviour, Options};
 use cpi::resource::ChipKind;
 use futures::FutureExt as _;
 use std::collections::BTreeMap;

@@ -2,8 +2,8 @@
 
 use super::machine::{self, Machine, User, log, on_machine, python, shell};
 use crate::common::{end, request, run, training};
-use adapters::contract::{Adapter as _, LogStream, RunInput};
-use adapters::local::Network;
+use adapter_builtin::local::Network;
+use adapter_contract::contract::{Adapter as _, LogStream, RunInput};
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use nix::mount::{MsFlags, mount};

@@ -2,10 +2,10 @@
 
 use super::machine::{Machine, User, log, on_machine, shell};
 use crate::common::end;
+use adapter_builtin::local::{LocalAdapter, Network};
+use adapter_contract::contract::{Adapter as _, LogStream, RunEnd, RunInput, RunKey, RunOutput, RunRequest, RunState};
 use adapter_contract::job::{RunArchive, RunCheckpoint, RunOptions};
 use adapter_contract::vault::Secret;
-use adapters::contract::{Adapter as _, LogStream, RunEnd, RunInput, RunKey, RunOutput, RunRequest, RunState};
-use adapters::local::{LocalAdapter, Network};
 use cpi::reason::ReasonCode;
 use cpi::task::job::{Download, Upload};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

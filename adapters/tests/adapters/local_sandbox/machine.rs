@@ -2,9 +2,8 @@
 //! any port and change its user. Its only neighbour is a second network namespace.
 
 use crate::common::{self, request};
-use adapter_builtin::local::SandboxOptions;
-use adapters::contract::{Adapter as _, LogStream, RunKey, RunRequest};
-use adapters::local::{LocalAdapter, LocalConfig, LocalOptions, Network};
+use adapter_builtin::local::{LocalAdapter, LocalConfig, LocalOptions, Network, SandboxOptions};
+use adapter_contract::contract::{Adapter as _, LogStream, RunKey, RunRequest};
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use nix::unistd::{Gid, Uid, geteuid};
@@ -131,7 +130,8 @@ impl Machine {
         let mut config = common::config(&tempfile::tempdir_in(&self.data).unwrap().keep());
         config.supervisor_exe.clone_from(&self.supervisor);
         // A claimed range would look stale to other nodes, which cannot see this folder.
-        config.uids = Some(adapters::local::UidRange { first: 1_000_000_000 + std::process::id() * 16, count: 16 });
+        config.uids =
+            Some(adapter_builtin::local::UidRange { first: 1_000_000_000 + std::process::id() * 16, count: 16 });
         adjust(&mut config);
         let mut options = LocalOptions::default();
         options.networks.insert("pool".to_owned(), network);

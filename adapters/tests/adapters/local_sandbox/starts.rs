@@ -2,9 +2,9 @@
 
 use super::machine::{Machine, User, on_machine, shell, stdout};
 use crate::common::{self, end, is, request, run};
+use adapter_builtin::local::{LocalAdapter, LocalConfig, Network};
 use adapter_contract::attach::Target;
-use adapters::contract::{Adapter as _, RunKey, RunState};
-use adapters::local::{LocalAdapter, LocalConfig, Network};
+use adapter_contract::contract::{Adapter as _, RunKey, RunState};
 use cpi::reason::ReasonCode;
 use nix::mount::{MsFlags, mount};
 use std::fs;

@@ -2,8 +2,7 @@
 
 use super::machine::{self, Machine, OTHER_MACHINE, User, on_machine, python};
 use crate::common::request;
-use adapter_builtin::local::SandboxOptions;
-use adapters::local::Network;
+use adapter_builtin::local::{Network, SandboxOptions};
 use nix::libc::{SYS_clone3, SYS_io_uring_setup};
 use nix::mount::{MsFlags, mount};
 use std::net::TcpListener;

@@ -1,7 +1,7 @@
 //! What the plugin must handle on a production cloud, as far as the real control plane can show it.
 
 use super::*;
-use adapters::contract::{LogStream, RunEnd, RunRequest, RunState};
+use adapter_contract::contract::{LogStream, RunEnd, RunRequest, RunState};
 use cpi::reason::ReasonCode;
 use cpi::resource::GIB;
 
@@ -39,7 +39,7 @@ async fn start(adapter: &PluginAdapter, request: RunRequest) -> RunKey {
     key
 }
 
-async fn hosts(adapter: &PluginAdapter) -> BTreeMap<String, adapters::resources::Server> {
+async fn hosts(adapter: &PluginAdapter) -> BTreeMap<String, adapter_contract::resources::Server> {
     let (mut events, mut hosts) = (adapter.servers(false).await.unwrap(), BTreeMap::new());
     while let Some(event) = events.recv().await {
         if let InventoryEvent::Server(server) = event {

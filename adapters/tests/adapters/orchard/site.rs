@@ -2,10 +2,10 @@
 
 use super::{CLIENT_ID, CLIENT_SECRET, Orchard};
 use crate::common::request;
-use adapters::contract::{Adapter as _, RunEnd, RunRequest, RunState};
-use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
-use adapters::runner::RunnerGateway;
-use adapters::vault::{Secret, Vault};
+use adapter_contract::contract::{Adapter as _, RunEnd, RunRequest, RunState};
+use adapter_contract::vault::{Secret, Vault};
+use adapter_host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
+use adapter_runner::RunnerGateway;
 use cpi::resource::PoolSpec;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -73,7 +73,7 @@ impl Site {
             launch: ProgramSpec {
                 path: PathBuf::from(REST),
                 args: Vec::new(),
-                sha256: adapter_machine::internal::hash(REST.as_ref()).unwrap(),
+                sha256: adapter_machine::hash(REST.as_ref()).unwrap(),
             }
             .into(),
             config,

@@ -2,9 +2,9 @@
 
 use super::error_of;
 use crate::orchard::{CLIENT_SECRET, Faults, Site, shell};
-use adapters::contract::Adapter as _;
-use adapters::resources::InventoryEvent;
-use adapters::vault::Secret;
+use adapter_contract::contract::Adapter as _;
+use adapter_contract::resources::InventoryEvent;
+use adapter_contract::vault::Secret;
 use cpi::reason::ReasonCode;
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use super::{OWNER, end, gang, open_gateway, start_rank};
 use adapter_contract::chunks::{CHUNKS_VARIABLE, Part, PartName, StoreLink, StoreMessage};
 use adapter_contract::contract::RunKey;
 use adapter_contract::job::{RunCheckpoint, RunOptions};
-use adapters::runner::RunnerGateway;
+use adapter_runner::RunnerGateway;
 use cpi::reason::ReasonCode;
 use futures::FutureExt as _;
 use std::sync::{Arc, Mutex};

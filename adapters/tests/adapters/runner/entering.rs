@@ -2,11 +2,11 @@
 
 use super::{accept, code, end, gang, is, log, open_gateway, request, start, start_rank};
 use adapter_contract::attach::{Refusal, Target};
+use adapter_contract::contract::{LogStream, RunKey, RunState};
 use adapter_contract::role::{ReplicaNetwork, RunRole};
+use adapter_runner::RunnerGateway;
 use adapter_stream::exec::{Frame, FrameCodec, Start};
-use adapter_stream::internal::{RANKS_SHARE_NETWORK, SHARED_NETWORK_FILE};
-use adapters::contract::{LogStream, RunKey, RunState};
-use adapters::runner::RunnerGateway;
+use adapter_stream::{RANKS_SHARE_NETWORK, SHARED_NETWORK_FILE};
 use futures::{SinkExt as _, StreamExt as _};
 use tokio::io::AsyncReadExt as _;
 use tokio_util::codec::Framed;

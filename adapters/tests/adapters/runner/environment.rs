@@ -2,9 +2,9 @@
 
 use super::{OWNER, accept, code, end, log, open_gateway, request, start};
 use crate::common::training;
+use adapter_contract::contract::LogStream;
 use adapter_contract::job::RunOptions;
-use adapters::contract::LogStream;
-use adapters::vault::Secret;
+use adapter_contract::vault::Secret;
 use cpi::reason::ReasonCode;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

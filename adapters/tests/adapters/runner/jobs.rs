@@ -2,11 +2,11 @@
 
 use super::{OWNER, code, end, is, log, open_gateway, request, start};
 use crate::common::delay_packing;
+use adapter_contract::contract::{LogStream, RunOutput, RunState};
 use adapter_contract::job::{RunCheckpoint, RunOptions};
-use adapters::contract::{LogStream, RunOutput, RunState};
-use adapters::runner::proto::{self, desk_says, runner_says};
-use adapters::runner::{GatewayConfig, RunnerGateway};
-use adapters::vault::Secret;
+use adapter_contract::vault::Secret;
+use adapter_runner::proto::{desk_says, runner_says};
+use adapter_runner::{GatewayConfig, RunnerGateway, proto};
 use cpi::reason::ReasonCode;
 use cpi::task::job::{Download, JobFeatures, Upload};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -234,14 +234,19 @@ async fn packing_is_not_charged() {
 }
 
 /// A run with an archive that has `first`, and then 48 MiB in `large`.
-fn with_archive(dir: &std::path::Path, script: &str) -> (adapters::contract::RunRequest, RunOptions) {
+fn with_archive(dir: &std::path::Path, script: &str) -> (adapter_contract::contract::RunRequest, RunOptions) {
     let make = "echo one > first; head -c 48M /dev/zero > large; tar cf part.tar first large; rm first large";
     assert!(std::process::Command::new("sh").args(["-ec", make]).current_dir(dir).status().unwrap().success());
 
     let source = dir.join("part.tar");
     let digest = cpi::ids::ContentDigest::of(&std::fs::read(&source).unwrap());
     let (mut asked, mut options) = (request(&["sh", "-c", script]), RunOptions::default());
-    asked.inputs.push(adapters::contract::RunInput { path: "part.tar".into(), source, digest, executable: false });
+    asked.inputs.push(adapter_contract::contract::RunInput {
+        path: "part.tar".into(),
+        source,
+        digest,
+        executable: false,
+    });
     options.archives.push(adapter_contract::job::RunArchive { input: "part.tar".into(), into: "data".into() });
     (asked, options)
 }

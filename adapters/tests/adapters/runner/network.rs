@@ -2,10 +2,10 @@
 
 use super::{OWNER, accept, code, end, log, open_gateway, open_tls_gateway, request};
 use adapter_contract::bootstrap::fetch_runner_function;
+use adapter_contract::contract::LogStream;
 use adapter_contract::job::RunOptions;
 use adapter_contract::ticket::RunnerTicket;
-use adapters::contract::LogStream;
-use adapters::runner::RunnerGateway;
+use adapter_runner::RunnerGateway;
 use cpi::task::job::Download;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! A run whose only machine dies while the platform still shows its job as running.
 
 use super::{OWNER, code, end, is, request, start};
-use adapters::contract::{RunKey, RunState};
-use adapters::runner::{GatewayConfig, RunnerGateway};
+use adapter_contract::contract::{RunKey, RunState};
+use adapter_runner::{GatewayConfig, RunnerGateway};
 use cpi::reason::ReasonCode;
 use std::time::Duration;
 use tempfile::TempDir;

@@ -1,9 +1,9 @@
 //! The runner inside a Slurm job, with the test sending Slurm's signals.
 
 use super::{OWNER, code, end, is, log, open_gateway, request};
+use adapter_contract::contract::{LogStream, RunOutput, RunState};
 use adapter_contract::job::{RunMount, RunOptions};
 use adapter_protocol::wire::write_mounts;
-use adapters::contract::{LogStream, RunOutput, RunState};
 use cpi::reason::ReasonCode;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -2,7 +2,7 @@
 
 use super::support::{Undo, eventually, servers, shown};
 use super::{Lab, cluster, end, has_accounting, jobs, lab, lab_with, limit_jobs, request, slurm, until};
-use adapters::contract::{Adapter as _, RunKey, RunRequest, RunState};
+use adapter_contract::contract::{Adapter as _, RunKey, RunRequest, RunState};
 use cpi::reason::ReasonCode;
 use futures::future::join_all;
 use serde_json::json;

@@ -2,10 +2,10 @@
 
 use super::request;
 use super::support::eventually;
-use adapters::contract::RunState;
-use adapters::plugin::Backend as _;
-use adapters::runner::name_of;
-use adapters::slurm::SlurmBackend;
+use adapter_contract::contract::RunState;
+use adapter_contract::run_key::name_of;
+use adapter_platforms::slurm::SlurmBackend;
+use adapter_protocol::plugin::Backend as _;
 use cpi::reason::ReasonCode;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};

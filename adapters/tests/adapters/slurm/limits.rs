@@ -2,10 +2,10 @@
 
 use super::support::{Undo, eventually, output_of, shown, stdout};
 use super::{USER, cluster, controller, end, has_accounting, jobs, lab, lab_with, request, slurm, tcp_url, until};
+use adapter_contract::contract::{Adapter, RunRequest, RunState};
 use adapter_contract::job::{AVOID_HOSTS_VARIABLE, GRACE_VARIABLE, RunCheckpoint, RunOptions};
-use adapters::contract::{Adapter, RunRequest, RunState};
-use adapters::plugin::Backend as _;
-use adapters::slurm::SlurmBackend;
+use adapter_platforms::slurm::SlurmBackend;
+use adapter_protocol::plugin::Backend as _;
 use cpi::reason::ReasonCode;
 use cpi::resource::PoolSpec;
 use serde_json::{Value, json};
@@ -189,7 +189,13 @@ async fn declared_classes_work_if_slurm_hides_its_nodes() {
     assert!(health.ready && health.notes.concat().contains("PrivateData"), "{health:?}");
     let RunRequest { key, pool, mut need, .. } = request(&[]);
     need.chip_milli = 2000;
-    let hold = adapters::resources::ReserveRequest { key, pool, class: "nvh100s80-8".to_owned(), need, ttl_ms: 30_000 };
+    let hold = adapter_contract::resources::ReserveRequest {
+        key,
+        pool,
+        class: "nvh100s80-8".to_owned(),
+        need,
+        ttl_ms: 30_000,
+    };
     adapter.reserve(hold).await.expect("a job with GPUs starts");
     adapter.unreserve(key).await.expect("released");
 }

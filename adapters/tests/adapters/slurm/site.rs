@@ -2,8 +2,8 @@
 
 use super::support::{eventually, output_of, servers, shown};
 use super::{USER, cluster, has_accounting, lab, lab_with, request};
+use adapter_contract::contract::{Adapter as _, RunRequest};
 use adapter_contract::job::ORIGIN_VARIABLE;
-use adapters::contract::{Adapter as _, RunRequest};
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt as _;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};

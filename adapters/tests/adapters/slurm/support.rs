@@ -1,9 +1,9 @@
 //! Helpers of the Slurm tests.
 
 use super::{Lab, TIMEOUT, end, slurm};
-use adapters::contract::{Adapter as _, LogStream, RunKey, RunRequest};
-use adapters::resources::{InventoryEvent, Server};
-use adapters::runner::name_of;
+use adapter_contract::contract::{Adapter as _, LogStream, RunKey, RunRequest};
+use adapter_contract::resources::{InventoryEvent, Server};
+use adapter_contract::run_key::name_of;
 use std::path::Path;
 use std::time::{Duration, Instant};
 

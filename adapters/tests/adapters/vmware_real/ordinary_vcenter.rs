@@ -2,8 +2,8 @@
 
 use super::shared_vcenter::machine;
 use super::{TURN, class, common, password, plugin, plugin_with, stage};
-use adapters::contract::{Adapter as _, RunState};
-use adapters::resources::{PowerAction, ProvisionRequest, ResourceState};
+use adapter_contract::contract::{Adapter as _, RunState};
+use adapter_contract::resources::{PowerAction, ProvisionRequest, ResourceState};
 use cpi::reason::ReasonCode;
 use cpi::resource::Quantity;
 use serde_json::json;

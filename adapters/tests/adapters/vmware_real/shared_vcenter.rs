@@ -1,9 +1,11 @@
 //! Two pools on one cluster of a vCenter that has other users: chips, disks, customisation and events.
 
 use super::{TURN, class, common, machine_of, password, plugin_with, pool, stage};
-use adapters::contract::{Adapter as _, RunKey, RunState};
-use adapters::host::{PluginAdapter, PluginHost};
-use adapters::resources::{InventoryEvent, PowerAction, ProvisionRequest, ResourceTag, Server, Volume, VolumeNeed};
+use adapter_contract::contract::{Adapter as _, RunKey, RunState};
+use adapter_contract::resources::{
+    InventoryEvent, PowerAction, ProvisionRequest, ResourceTag, Server, Volume, VolumeNeed,
+};
+use adapter_host::{PluginAdapter, PluginHost};
 use cpi::reason::ReasonCode;
 use cpi::resource::{PoolSpec, Quantity};
 use std::collections::BTreeMap;

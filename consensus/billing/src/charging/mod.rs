@@ -20,17 +20,16 @@ pub(crate) use sale::SaleCharging;
 
 use crate::run::{Run, Sale, Side};
 use crate::store::{self, Key, ReadError, Store, Table, Write};
+use consensus_base::time::Timestamp;
 use consensus_core::extension::{Extensions, tags};
 use consensus_core::negotiation::{
     ChargingTerms, CheckpointMark, LeasePhase, LeaseRecord, Record, Restored, Row, RowExtensions, RunEnding,
 };
-use consensus_core::time::Timestamp;
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
 
 /// What billing learns about a run with charging terms. Facts that count no bytes may be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Fact {
     /// The terms of a lease. It precedes the observations from the same records.
     Terms(RunId, ChargingTerms),
@@ -43,11 +42,9 @@ pub enum Fact {
     /// Buyer: its streams have received this many more bytes of the run.
     Received(RunId, u64),
     /// Provider: the buyer has acknowledged this many more bytes of checkpoints, which the terms count as egress.
-    #[doc(hidden)]
     Copied(RunId, u64),
     /// Provider: the run's task was cancelled at the first time, and the order arrived at the second. It precedes the
     /// observation of the run's end.
-    #[doc(hidden)]
     StoppedLate(RunId, Timestamp, Timestamp),
 }
 
@@ -80,7 +77,6 @@ impl Fact {
 
 /// How the rule applied to a run, by this region's own record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Explanation {
     /// The signed terms.
     pub terms: ChargingTerms,

@@ -6,8 +6,8 @@ use crate::money::{Money, MoneyError};
 use crate::observation::{Award, Ending};
 use crate::receipt::Receipt;
 use crate::run::Purchase;
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{ChargedRun, RunEnding};
-use consensus_core::time::Timestamp;
 
 /// The longest time from an offer to its acceptance. A plan's offer is held for a minute.
 const OFFER_AGE_MS_MAX: u64 = 120_000;
@@ -57,7 +57,6 @@ impl Purchase {
 
     /// What the run will be charged. Unlike [`Self::cost`], this leaves out what interim receipts have charged after an
     /// interrupted run's last checkpoint, because its final receipt takes that back.
-    #[doc(hidden)]
     pub fn due(&self, now: Timestamp) -> Due {
         let last = self.receipts.agreed().filter(|receipt| receipt.is_closing());
         let whole = Due {

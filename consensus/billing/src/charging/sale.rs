@@ -7,8 +7,8 @@ use crate::observation::{Ending, Outcome};
 use crate::rating::{FreeReason, HOUR_MS, Usage};
 use crate::receipt::Receipt;
 use crate::run::Sale;
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{ChargingTerms, CheckpointMark};
-use consensus_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 

@@ -2,7 +2,7 @@
 
 use super::{Account, Load, Status, clamped};
 use crate::commitment::{Commitment, total};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 
 impl Account {
     /// Takes `commitments` out of the vouchers. Returns the account with their rest, and the part that needs money.
@@ -23,7 +23,6 @@ impl Account {
     }
 
     /// Like [`Self::status`], with `commitments` set aside. The balance and the vouchers are shown whole.
-    #[doc(hidden)]
     pub fn status_after(
         &self,
         balance: i128,
@@ -44,7 +43,6 @@ impl Account {
     }
 
     /// How much is missing to add the commitments `more` to `existing`, if open runs claim `claimed_micro` now.
-    #[doc(hidden)]
     pub fn shortfall(
         &self,
         balance: i128,

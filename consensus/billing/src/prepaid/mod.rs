@@ -9,8 +9,8 @@ mod sales;
 pub use sales::{OpenSale, Position, Redeemed, SignedAccount};
 
 use crate::money::Currency;
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::price_of;
-use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -30,7 +30,6 @@ pub enum Holder {
 
 /// Credit that expires.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Voucher {
     /// Its number, unique in the region that grants it.
     pub id: String,
@@ -85,7 +84,6 @@ pub struct Account {
 
 /// A run that an account pays for.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Load {
     price_hour_micro: u64,
     stop_ms: u64,
@@ -101,7 +99,6 @@ impl Load {
 
 /// Whether an account's money lasts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Level {
     /// It does, or there is no limit.
     #[default]
@@ -114,7 +111,6 @@ pub enum Level {
 
 /// An account's figures at one instant, in millionths.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Status {
     /// Whether the money lasts.
     pub level: Level,

@@ -13,8 +13,8 @@ use crate::proof::{self, Hash, Role, Signature};
 use crate::run::Side;
 use crate::statement::PPM;
 use crate::store::{self, ReadError, Store, Table};
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::price_of;
-use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,6 @@ const OUTBOX_PAGE: usize = 64;
 
 /// A priced run whose meter has not stopped.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct OpenSale {
     /// The run.
     pub run: RunId,
@@ -40,7 +39,6 @@ pub struct OpenSale {
 
 /// The redemptions of one voucher.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Redeemed {
     /// Their total, in millionths.
     pub micro: u64,
@@ -50,7 +48,6 @@ pub struct Redeemed {
 
 /// The trade with one buyer in one currency. Amounts are millionths, with tax.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Position {
     /// All that the buyer has been charged, including what has no agreed receipt yet.
     pub usage_micro: u64,

@@ -1,6 +1,6 @@
 //! Which of a tariff's rates applies at each minute of the week, by the local clock.
 
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use jiff::tz::TimeZone;
 use std::collections::BTreeMap;
 

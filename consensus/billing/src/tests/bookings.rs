@@ -2,10 +2,9 @@
 
 use super::world::{Deal, PRICE, QUANTITY, World, member};
 use crate::allocation::Subject;
-use crate::internal::signed_until;
-use consensus_core::internal::{Cancellation, CancellationTerms};
-use consensus_core::negotiation::Booking;
-use consensus_core::time::Timestamp;
+use crate::signed_until;
+use consensus_base::time::Timestamp;
+use consensus_core::negotiation::{Booking, Cancellation, CancellationTerms};
 use cpi::ids::{Epoch, Fence, TaskId};
 use cpi::run::RunId;
 use serde_json::json;

@@ -6,7 +6,7 @@ use crate::money::{Currency, Money};
 use crate::observation::Observation;
 use crate::period::Calendar;
 use crate::spending::Spending;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 
 fn spending(world: &mut World) -> Spending {
     world.nodes[0].billing.spending(world.now)

@@ -315,7 +315,7 @@ fn streams_are_charged_in_their_month_if_the_buyer_accepts_that() {
 
         for (node, side) in [(0, Side::Buyer), (1, Side::Provider)] {
             let run = world.stored(node, deal.run, side).unwrap();
-            let of = |period| crate::internal::egress_charge(&world.nodes[node].disk, (deal.run, side), &run, period);
+            let of = |period| crate::egress_charge(&world.nodes[node].disk, (deal.run, side), &run, period);
             let months = run.receipts().agreed().unwrap().marks().map(|mark| of(mark.period).unwrap().amount_micro);
             assert_eq!(months.collect::<Vec<_>>(), expected.map(|gib| gib * 1_000));
         }

@@ -7,7 +7,7 @@ use crate::ledger;
 use crate::money::Currency;
 use crate::period::Calendar;
 use crate::prepaid::{Account, Holder, Voucher};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 
 fn day(number: u64) -> Timestamp {
     Timestamp(number * DAY_MS)

@@ -14,7 +14,7 @@ use crate::run::Side;
 use crate::statement::{Refusal, Response, SignedStatement, Statement};
 use crate::tariff::{Tariff, Tariffs};
 use crate::{DAY_MS, ReceiveError, SettleError, store};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 
 fn period(month: u32) -> Period {
     format!("2026-{month}").parse().unwrap()

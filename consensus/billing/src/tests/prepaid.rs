@@ -5,7 +5,7 @@ use crate::estimate::{Activity, Estimates};
 use crate::ledger::Account::Partner;
 use crate::money::Currency;
 use crate::prepaid::{Account, Holder, Level, Load, Voucher};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 
 fn cny() -> Currency {
     Currency::new("CNY")

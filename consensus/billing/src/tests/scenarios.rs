@@ -150,7 +150,7 @@ fn a_planned_stop_is_charged_for_as_long_as_the_lease_was_extended() {
         let mut world = World::new(0);
         let deal = world.start(0, 1);
         world.pass(8_000);
-        let until = consensus_core::time::Timestamp(world.now.0 + extended_ms);
+        let until = consensus_base::time::Timestamp(world.now.0 + extended_ms);
         world.nodes[1].is_down = true;
         world.pass(100_000);
         world.restart_extended(1, Some((deal.run, until)));

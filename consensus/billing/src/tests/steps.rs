@@ -4,7 +4,7 @@ use super::world::{World, member};
 use crate::DAY_MS;
 use crate::rental::{Rental, RentalPeriod, VOLUME_COUNTER};
 use crate::run::{Run, Side};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{Epoch, Fence, TaskId};
 use cpi::run::RunId;
 

@@ -11,7 +11,7 @@ use crate::run::{Receipts, Run, Side};
 use crate::statement::Party;
 use crate::store;
 use crate::{Billing, Config, DAY_MS, Identity, ReceiveError, SettlementConfig};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::Quantity;
 use cpi::run::RunId;

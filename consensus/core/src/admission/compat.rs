@@ -216,7 +216,7 @@ fn as_volume_copy(task: &TaskDocument) -> Option<TaskKind> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::Timestamp;
+    use consensus_base::time::Timestamp;
     use cpi::dictionary::Dictionary;
     use cpi::ids::TaskId;
     use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! What the origin decided about a task when it admitted it. No API: any release may change these types.
+//! What the origin decided about a task when it admitted it.
 //!
 //! An [`Admission`] is made once, is stored with the task's custody record, and reaches its custodians with it. Later
 //! steps read its fields, and never guess them from the document's text or from the user's variables.

@@ -6,7 +6,7 @@
 
 use super::supply::ClassEntry;
 use crate::negotiation::ClassPrice;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use std::collections::BTreeMap;

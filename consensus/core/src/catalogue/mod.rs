@@ -28,6 +28,7 @@ mod tests;
 mod wire;
 
 pub use publisher::Publisher;
+pub use software::PoolSoftware;
 pub use subscriber::{FETCH_TIMEOUT_MS, Subscriber, Update};
 pub use supply::{Catalogue, Listing, PoolDetails, PoolTerms, Supply};
 pub(crate) use supply::{ClassEntry, ClassStatus, PoolEntry, PoolStatus, Reclaimable, Room, ShapePlace, ShapeStatus};

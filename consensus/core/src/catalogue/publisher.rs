@@ -3,8 +3,8 @@
 use super::supply::Supply;
 use super::wire::{self, CatalogueError, FETCH_BYTES_MAX, FetchRequest, FetchResponse, Manifest, Pages, Report};
 use crate::negotiation::DigestPace;
-use crate::time::Monotonic;
 use bytes::Bytes;
+use consensus_base::time::Monotonic;
 use std::collections::BTreeMap;
 
 /// More bytes of changed rows than this start a new baseline.

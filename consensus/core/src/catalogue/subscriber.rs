@@ -4,8 +4,8 @@ use super::supply::{Catalogue, Listing, PoolEntry, PoolStatus, ShapeStatus, Supp
 use super::wire::{self, CatalogueError, FETCH_BYTES_MAX, FetchRequest, FetchResponse, Hash, Manifest};
 use super::wire::{PAGES_BYTES_MAX, Pages, Report};
 use crate::negotiation::SHAPES_MAX;
-use crate::time::Monotonic;
 use bytes::Bytes;
+use consensus_base::time::Monotonic;
 use cpi::ids::MemberId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,7 +17,6 @@ const BACKOFF_MS: (u64, u64) = (100, 5_000);
 
 /// News for [`crate::negotiation::Negotiator::handle_catalogue`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Update {
     /// A region's current supply.
     Listed(Listing),

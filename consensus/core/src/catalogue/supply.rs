@@ -35,7 +35,6 @@ impl Catalogue {
 
 /// Facts about a pool that come from its definition rather than from its backend.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PoolDetails {
     /// How it is connected, by the mode's name in the API.
     pub access_mode: SmolStr,
@@ -55,21 +54,18 @@ pub struct PoolDetails {
     #[serde(skip)]
     pub spot: Option<SpotTerms>,
     /// The terms on which it is booked, if they are not the region's. Peers learn them from each offer.
-    #[doc(hidden)]
     #[serde(skip)]
-    pub booking_terms: Option<crate::internal::BookingTerms>,
+    pub booking_terms: Option<crate::negotiation::BookingTerms>,
     /// For the server classes that have several networks, the servers in each. A gang runs within one.
     #[serde(skip)]
     pub domains: BTreeMap<String, Vec<BTreeSet<u32>>>,
     /// Its default image and architecture. Sent as an extension of the row.
-    #[doc(hidden)]
     #[serde(skip)]
     pub software: PoolSoftware,
 }
 
 /// The terms of sale that a pool's one price list cannot state. Peers receive them by position.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PoolTerms {
     /// Whether it has neither a valid tariff nor a price of its own. Other regions then see it as cordoned.
     pub is_unpriced: bool,
@@ -200,7 +196,6 @@ pub struct Supply {
 
 /// One version of a region's supply, ready for ranking. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Listing {
     /// All pools with their free capacity.
     pub digest: Arc<Digest>,

@@ -4,8 +4,8 @@ use super::wire::{self, FetchResponse, Manifest, Pages};
 use super::*;
 use crate::extension::{Extended, Extensions, Tag};
 use crate::negotiation::{Digest, DigestPace, Shape};
-use crate::time::Monotonic;
 use bytes::Bytes;
+use consensus_base::time::Monotonic;
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::{ComputeClass, Firmness, GIB, PriceList, Quantity, VolumePlace};
 use cpi::task::job::JobFeatures;
@@ -204,7 +204,7 @@ fn coming_rates_travel_with_a_pools_row_unless_they_are_invalid() {
         let mut entry = supply(1).catalogue.pools[0].clone();
         let mut rates = coming::ComingRates::default();
         let rate = coming::ClassRate { spot_permille, ..Default::default() };
-        rates.push(&entry.classes[0].name, crate::time::Timestamp(0), rate);
+        rates.push(&entry.classes[0].name, consensus_base::time::Timestamp(0), rate);
         entry.terms.coming = Some(Arc::new(rates));
 
         wire::decode_entry(&wire::encode_entry(&entry)).unwrap().terms.coming

@@ -2,9 +2,10 @@
 
 use super::software::PoolSoftware;
 use super::supply::{PoolEntry, PoolTerms};
-use crate::codec::{self, CodecError};
 use crate::extension::{Extended, Extensions, tags};
 use bytes::{Buf as _, Bytes};
+use consensus_base::codec;
+use consensus_base::codec::CodecError;
 use cpi::ids::ContentDigest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,6 @@ const ROWS_MAX: usize = (1 << 16) + 1;
 
 /// Why a peer's message was refused.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CatalogueError {
     /// It cannot be decoded.
     #[error(transparent)]

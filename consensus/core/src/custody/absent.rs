@@ -5,7 +5,7 @@ use super::custodian::{Custodian, Due};
 use super::message::Message;
 use super::record::CustodyRecord;
 use crate::negotiation::Canceller;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use super::message::{Claim, Message};
 use super::record::CustodyRecord;
 use crate::extension::Extensions;
 use crate::negotiation::Record;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use std::collections::BTreeSet;
 use std::sync::Arc;

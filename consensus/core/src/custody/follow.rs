@@ -7,7 +7,7 @@ use super::message::{Claim, Message, Write};
 use super::record::CustodyRecord;
 use crate::extension::{Extended, Extensions};
 use crate::negotiation::{Attempt, Output, Record};
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! Batches the custody messages for one peer into versioned, size-limited frames, and validates received frames.
 
 use super::message::Message;
-use crate::codec;
-use crate::codec::CodecError;
 use crate::extension::Extended;
 use bytes::Bytes;
+use consensus_base::codec;
+use consensus_base::codec::CodecError;
 use cpi::ids::MemberId;
 
 /// Maximum frame size, in bytes. Fits a document, a need and a list of a thousand result files.

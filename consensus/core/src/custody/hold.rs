@@ -13,7 +13,7 @@ use super::ring::CUSTODIANS;
 use crate::admission::Admission;
 use crate::extension::{Extended, tags};
 use crate::negotiation::{Output, RestoredTask, Row, RowExtensions, TaskEvent, TaskRecord};
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use cpi::task::Durability;
 use cpi::task::job::JobFeatures;

@@ -4,7 +4,7 @@ use super::message::{EVENTS_MAX, Message};
 use super::record::CustodyRecord;
 use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::{Canceller, PersistId, Row, RowExtensions, TaskEvent, TaskRecord};
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

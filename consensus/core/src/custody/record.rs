@@ -4,7 +4,7 @@
 use super::error::{BindError, CancelError, EndError, PromiseError};
 use super::quorum::Quorum;
 use crate::negotiation::{Actor, EventKind, Record, RunOutcome, Target, TaskEvent, TaskState};
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::Reason;
 use serde::{Deserialize, Serialize};

@@ -17,8 +17,8 @@ pub mod tags;
 #[cfg(test)]
 mod tests;
 
-use crate::codec;
 use bytes::Bytes;
+use consensus_base::codec;
 use serde::de::{DeserializeOwned, Error as _, SeqAccess, Visitor};
 use serde::ser::{Error as _, SerializeTuple as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -90,7 +90,6 @@ impl Extensions {
     }
 
     /// Adds or replaces all fields of `other`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_all(mut self, other: &Self) -> Self {
         for (number, field) in other.fields() {
@@ -140,10 +139,9 @@ impl Extensions {
     }
 }
 
-/// A released value and its extensions. It must be the outermost value given to [`crate::codec`], because the end of
+/// A released value and its extensions. It must be the outermost value given to [`consensus_base::codec`], because the end of
 /// the input is what marks an absent tail. Decoding fails on an unknown critical field.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Extended<T> {
     /// The part that every release reads.
     pub value: T,

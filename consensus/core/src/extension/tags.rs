@@ -17,7 +17,6 @@ macro_rules! tags {
         pub(crate) const KNOWN: &[(u16, bool)] = &[$(($name.number, $name.critical)),*];
 
         /// The fields that this release can read, each decoded and encoded again.
-        #[doc(hidden)] // for the fuzz targets
         pub fn reencode(extensions: &Extensions) -> Extensions {
             let mut readable = Extensions::default();
             $(if let Some(value) = extensions.get($name) {
@@ -72,11 +71,10 @@ tags! {
     /// A notice: a listed task no longer waits.
     pub(crate) WITHDRAWN: cpi::ids::TaskId = optional(252);
     /// On a lease: when its program was expected to start, from which its latest end follows.
-    pub(crate) RUN_START: crate::time::Timestamp = optional(253);
+    pub(crate) RUN_START: consensus_base::time::Timestamp = optional(253);
     /// On a task: the name in its document's `booking`, which earlier releases cannot read.
     pub(crate) BOOKING_NAME: String = critical(254);
     /// On a task and on a lease: the booking that it runs on.
-    #[doc(hidden)]
     pub BOOKING: cpi::ids::TaskId = optional(255);
 
     // Spot capacity and deferred starts: from 270.
@@ -85,7 +83,7 @@ tags! {
     /// On a task: its spot terms and preemptions.
     pub(crate) SPOT_HISTORY: crate::negotiation::SpotHistory = optional(271);
     /// On a spot lease: when its program started.
-    pub(crate) SPOT_BEGAN: crate::time::Timestamp = optional(272);
+    pub(crate) SPOT_BEGAN: consensus_base::time::Timestamp = optional(272);
     /// On a task: its document has `capacity`, `start` or `price_per_tonne`, which earlier releases cannot read.
     pub(crate) FLEXIBILITY_FIELDS: bool = critical(273);
     /// A notice: the work that waits for its best start at the sender, without and with chips.
@@ -99,8 +97,7 @@ tags! {
     /// On a repeated order to stop a run: how long ago its task was cancelled, in ms.
     pub(crate) CANCELLED_MS_AGO: u64 = optional(98);
     /// On a lease: when its task was cancelled, and when the first order to stop the run arrived.
-    #[doc(hidden)]
-    pub STOP_DELAY: (crate::time::Timestamp, crate::time::Timestamp) = optional(99);
+    pub STOP_DELAY: (consensus_base::time::Timestamp, consensus_base::time::Timestamp) = optional(99);
 
     // Prices: from 104.
     /// On a pool's row in the catalogue: its terms of sale, unless it has none beyond its price list.
@@ -132,10 +129,8 @@ tags! {
 
     // Restrictions and policies: from 660.
     /// On a task: the areas and the classifications that it has inherited from what it reads.
-    #[doc(hidden)]
     pub INHERITED_RESTRICTIONS: (Vec<String>, Vec<String>) = optional(660);
     /// On a task: the residency of its custodians, if that is not the one of its providers.
-    #[doc(hidden)]
     pub CUSTODY_RESIDENCY: Vec<String> = critical(661);
 
     // Machines: from 48.
@@ -184,10 +179,8 @@ tags! {
     /// A notice: a run has stopped logging and saving or, without a text, has continued.
     pub(crate) STALL_WARNING: (crate::negotiation::Attempt, Option<String>) = optional(411);
     /// On a task, and on each event that changes this: the run that has stalled, with its provider's warning.
-    #[doc(hidden)]
     pub STALLED_RUN: Option<(cpi::ids::Fence, String)> = optional(412);
     /// On a lease: the number of the task's latest checkpoint before this run.
-    #[doc(hidden)]
     pub CHECKPOINT_BASE: u64 = optional(413);
 
     // Falling back a checkpoint: from 820.
@@ -201,7 +194,7 @@ tags! {
     /// such a run: whether it is frozen now.
     pub(crate) FROZEN_LOCALLY: bool = optional(400);
     /// On a lease: when its run last continued after a freeze that could harm it.
-    pub(crate) THAWED_AT: crate::time::Timestamp = optional(511);
+    pub(crate) THAWED_AT: consensus_base::time::Timestamp = optional(511);
 
     // Copies: from 475.
     /// On a task: its document has `copies`, which earlier releases cannot read.
@@ -209,12 +202,10 @@ tags! {
     /// With the charging terms: the price of egress also applies to checkpoints.
     pub(crate) CHECKPOINT_EGRESS: bool = optional(476);
     /// On a task: its last run whose acceptance had that tag.
-    #[doc(hidden)]
     pub CHECKPOINT_EGRESS_RUN: cpi::ids::Fence = optional(477);
 
     // Extending a run: from 740.
     /// On a task: its last run whose time limit was raised, and that limit in ms.
-    #[doc(hidden)]
     pub RUN_LIMIT: (cpi::ids::Fence, u64) = optional(740);
     /// On a lease: its run's raised time limit, in ms.
     pub(crate) LEASE_LIMIT: u64 = optional(741);
@@ -225,18 +216,14 @@ tags! {
 
     // Admission and quotes: from 760.
     /// On a task: what its origin decided when it admitted it.
-    #[doc(hidden)]
     pub ADMISSION: crate::admission::Admission = optional(760);
     /// On a message with a task's document, and on its lease: the part of that record which a provider may know.
-    #[doc(hidden)]
     pub RUN_PROFILE: crate::admission::RunProfile = optional(761);
 
     // Guests: from 840.
     /// On a plan, and on an ask without a task document: whose task it is.
-    #[doc(hidden)]
     pub GUEST: crate::admission::Guest = optional(840);
     /// On a guest's lease: the host of each rank when it was granted.
-    #[doc(hidden)]
     pub LEASE_HOSTS: Vec<String> = optional(841);
 
     // Pools: from 64.

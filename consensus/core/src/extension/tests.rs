@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::capability::Capabilities;
-use crate::codec::{FRAME_BYTES_MAX, decode, encode};
 use crate::negotiation::{Canceller, Cause, JobNeeds, Pin};
+use consensus_base::codec::{FRAME_BYTES_MAX, decode, encode};
 use cpi::ids::MemberId;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;

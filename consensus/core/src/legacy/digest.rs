@@ -1,8 +1,9 @@
 //! The released layout of the capacity digest: facts in spare bits, and a limit of 2 KiB on the wire.
 
 use crate::catalogue::{PoolEntry, PoolStatus, ShapePlace, Supply};
-use crate::codec::{self, CodecError};
 use crate::negotiation::{ClassDigest, Digest, PoolDigest, ShapeDigest};
+use consensus_base::codec;
+use consensus_base::codec::CodecError;
 use cpi::ids::MemberId;
 use cpi::resource::VolumePlace;
 use cpi::task::job::JobFeatures;

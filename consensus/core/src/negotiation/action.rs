@@ -3,7 +3,7 @@
 use super::message::{Attempt, Message};
 use super::planned::PlanResult;
 use super::record::{Record, RunGrant};
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 

@@ -7,7 +7,7 @@ use super::booking_terms::{Cancellation, CancellationTerms};
 use super::document::read_document;
 use super::negotiator::Negotiator;
 use crate::admission::{Guest, Pseudonym};
-use crate::time::{Now, Timestamp};
+use consensus_base::time::{Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::resource::Quantity;
@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A part of a booking that has one price: the original one, or an extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BookedPeriod {
     /// Its start.
     pub from: Timestamp,
@@ -25,7 +24,6 @@ pub struct BookedPeriod {
     /// For all servers, in millionths.
     pub price_hour_micro: u64,
     /// Whether that price is the mean of several rates. Earlier releases do not report it.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_average: bool,
 }
@@ -39,7 +37,6 @@ impl BookedPeriod {
 
 /// Servers that are sold, or on offer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Booking {
     /// Chosen by the buyer; all zeros in an offer.
     pub id: TaskId,
@@ -64,22 +61,18 @@ pub struct Booking {
     /// Whether it was ended early.
     pub is_cancelled: bool,
     /// What a cancellation costs. `None` if it was sold by or to a release without terms.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terms: Option<CancellationTerms>,
     /// Who ended it early, if that is known.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancellation: Option<Cancellation>,
     /// The user who ordered it. `None` if it was sold by or to a release without pseudonyms.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pseudonym: Option<Pseudonym>,
 }
 
 impl Booking {
     /// Who ordered it.
-    #[doc(hidden)]
     pub fn guest(&self) -> Guest {
         Guest { origin: self.buyer, pseudonym: self.pseudonym }
     }
@@ -122,7 +115,6 @@ impl Booking {
 
 /// What a buyer looks for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BookingQuery {
     /// The acceptable chip models; empty for any.
     pub chip_models: Vec<String>,
@@ -135,14 +127,12 @@ pub struct BookingQuery {
     /// The length.
     pub duration_ms: u64,
     /// The user who asks.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pseudonym: Option<Pseudonym>,
 }
 
 /// A buyer's order. It states the result, so repeating it changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BookingOrder {
     /// The booking to create or extend.
     pub id: TaskId,
@@ -161,11 +151,9 @@ pub struct BookingOrder {
     /// The currency of that price.
     pub currency: String,
     /// The strictest terms that the buyer accepts. `None` if its release has no terms, and so cannot pay a fee.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terms_max: Option<CancellationTerms>,
     /// The user who creates or extends the booking.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pseudonym: Option<Pseudonym>,
 }

@@ -2,7 +2,7 @@
 
 use super::booking::Booking;
 use super::negotiator::Negotiator;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// What a buyer pays for the time that it cancels. The provider signs this with the booking.
@@ -72,7 +72,6 @@ pub struct Cancellation {
 
 impl Booking {
     /// What its buyer pays, besides the time until then, for cancelling it at `at`. In millionths.
-    #[doc(hidden)]
     pub fn cancellation_fee(&self, at: Timestamp) -> u64 {
         let Some(terms) = self.terms else { return 0 };
         let with_notice = self.price_after(Timestamp(at.0.saturating_add(terms.notice_ms)));
@@ -84,7 +83,6 @@ impl Booking {
 
     /// Applies a cancellation, unless the booking was over by then. A buyer's replaces a later one of the provider, which
     /// did not know of it.
-    #[doc(hidden)]
     pub fn end_early(&mut self, cancellation: Cancellation) {
         let precedes =
             |known: Cancellation| known.by_provider && !cancellation.by_provider && cancellation.at < known.at;
@@ -102,7 +100,6 @@ impl Booking {
 
 impl Negotiator {
     /// Sets the terms of the pools that have none of their own. Call it before any booking is offered.
-    #[doc(hidden)]
     pub fn set_default_booking_terms(&mut self, terms: BookingTerms) {
         self.provider.set_default_booking_terms(terms);
     }

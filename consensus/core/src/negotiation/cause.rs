@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 /// Refines a reason code. Variants are only appended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Cause {
     /// The code needs no refinement.
     #[default]
@@ -54,13 +53,11 @@ impl Cause {
     }
 
     /// Why the run of a lease with these extensions ended.
-    #[doc(hidden)]
     pub fn of_lease(lease: &Extensions) -> Self {
         lease.get(tags::CAUSE).unwrap_or_default()
     }
 
     /// Why the run `fence` ended, if it is the last ended run of a task with these extensions.
-    #[doc(hidden)]
     pub fn of_ended_run(task: &Extensions, fence: Fence) -> Self {
         match task.get(tags::ENDED_CAUSE) {
             Some((ended, cause)) if ended == fence => cause,
@@ -70,7 +67,6 @@ impl Cause {
     }
 
     /// Records in a task's extensions that this cause ended the run `fence`.
-    #[doc(hidden)]
     pub fn record_end(self, task: &mut Extensions, fence: Fence) {
         if self != Self::Other {
             task.set(tags::ENDED_CAUSE, &(fence, self));

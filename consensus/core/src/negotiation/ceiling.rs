@@ -1,4 +1,4 @@
-//! A task's quote as the limit on what it is charged. No API: any release may change these types.
+//! A task's quote as the limit on what it is charged.
 //!
 //! The work is divided as for a task's own `budget`. Billing at the origin counts what the task has cost, applies
 //! [`Ceiling::check`] to its open run, and cancels it in time to stop. The task's holder starts no run and fetches no

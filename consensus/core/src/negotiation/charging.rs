@@ -6,7 +6,7 @@
 use super::outcome::RunOutcome;
 use crate::custody::Binding;
 use crate::extension::{Extensions, tags};
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::reason::Fault;
 use cpi::resource::GIB;
 use serde::{Deserialize, Serialize};
@@ -129,7 +129,6 @@ impl ChargingTerms {
 
 /// One checkpoint of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CheckpointMark {
     /// Counts the run's checkpoints from 1.
     pub sequence: u64,
@@ -151,7 +150,6 @@ impl CheckpointMark {
 
 /// How a run ended, as far as that decides its charge. Variants are only appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum RunEnding {
     /// Its results were collected, and it did not fail through its provider's fault.
     Collected {
@@ -177,7 +175,6 @@ impl From<&RunOutcome> for RunEnding {
 /// The holder's record of a run with [`ChargingTerms`]. It is replicated with the task, so the origin learns what
 /// happened while a custodian held it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ChargedRun {
     /// The award.
     pub binding: Binding,
@@ -229,7 +226,7 @@ mod tests {
         terms.charges_checkpoints = true;
         let pushed = (0..).take_while(|n| terms.push_period(12 * 3_600_000, u64::MAX - n % 64)).count();
         assert_eq!(pushed, PERIODS_MAX);
-        assert!(crate::codec::encode(1, &terms).unwrap().len() < 5_300);
+        assert!(consensus_base::codec::encode(1, &terms).unwrap().len() < 5_300);
         assert_eq!(ChargingTerms::of(&ChargingTerms::tag(Some(&terms))), Some(terms));
     }
 }

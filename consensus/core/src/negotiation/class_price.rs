@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// Hourly prices in millionths of the pool's currency. Peers receive them by position.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ClassPrice {
     /// Per core.
     pub cpu_core_hour_micro: u64,

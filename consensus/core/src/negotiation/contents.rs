@@ -1,7 +1,7 @@
 //! Tracks which large inputs a region already has, so that ranking can discount their transfer. This is only a hint: if
 //! the region has deleted an input, it is fetched again.
 
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::ids::ContentDigest;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,7 +11,7 @@
 use super::message::Attempt;
 use super::target::Target;
 use crate::extension::{Extensions, tags};
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::resource::Quantity;
 use cpi::task::{RANKS_MAX, Retry};

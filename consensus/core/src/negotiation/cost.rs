@@ -38,7 +38,6 @@ pub fn declared_result_bytes(task: &TaskDocument) -> u64 {
 
 /// How long one run of a task can be charged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct RunTime {
     /// The task's `max_runtime`.
     pub limit_ms: u64,
@@ -54,7 +53,6 @@ impl RunTime {
     }
 
     /// That of a task with `need` that has no grace period, checkpoint or upload.
-    #[doc(hidden)]
     pub fn by_default(need: &Need) -> Self {
         let has_chips = need.variants.iter().any(|way| way.chips != ChipNeed::None);
         Self { limit_ms: need.max_runtime_ms, stop_ms: DEFAULT_GRACE_MS[usize::from(has_chips)] + SIGNAL_MS }
@@ -74,7 +72,6 @@ impl RunTime {
 
 /// What a task would cost at one price if every possible run took its whole time, in millionths. Its quote is lower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MaxCost {
     /// One run, over all its ranks.
     pub run_micro: u64,

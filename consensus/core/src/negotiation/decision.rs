@@ -4,7 +4,7 @@ use super::counter::Line;
 use super::credit::CreditTerm;
 use super::external::External;
 use super::target::Target;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::resource::{Firmness, Quantity};

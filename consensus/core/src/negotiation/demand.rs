@@ -5,7 +5,7 @@
 
 use super::need::Need;
 use super::shape::{SHAPES_MAX, Shape, ShapeDigest};
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use std::collections::BTreeMap;
 
 /// When the local counts reach this total they are halved, so old demand decays.

@@ -6,7 +6,7 @@ use super::demand::Demand;
 use super::digest::Digest;
 use super::region::Region;
 use crate::catalogue::Listing;
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::dictionary::Dictionary;
 use cpi::identifier::Cpi;
 use cpi::ids::{MemberId, StableKey};

@@ -1,7 +1,7 @@
 //! A task's user-visible history: every state change, with its actor and reason.
 
 use super::target::Target;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::Reason;
 use serde::{Deserialize, Serialize};

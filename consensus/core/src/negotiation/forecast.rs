@@ -4,7 +4,7 @@
 //! from its own mean, which fades by 7 % an hour.
 
 use super::provider::Signal;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use std::collections::BTreeMap;
@@ -21,7 +21,6 @@ pub type Series = BTreeMap<u64, Signal>;
 
 /// What a pool's provider expects of the coming hours. It is advice for origins, which receive it by position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Outlook {
     /// The hour of the first values, since 1970.
     pub hour: u64,
@@ -33,7 +32,6 @@ pub struct Outlook {
 
 /// The part of an [`Outlook`] that concerns one server class.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ClassOutlook {
     /// The price of a whole server in each hour, in millionths. Empty if it does not change.
     pub server_hour_micro: Vec<u64>,

@@ -5,11 +5,11 @@
 //! prove one offer without revealing the others, and a statement cannot be replayed to another origin.
 
 use super::message::{Attempt, Message};
-use crate::codec;
-use crate::codec::CodecError;
-use crate::envelope::{Envelope, StatementKind};
 use crate::extension::{Extended, Extensions};
 use bytes::Bytes;
+use consensus_base::codec;
+use consensus_base::codec::CodecError;
+use consensus_base::envelope::{Envelope, StatementKind};
 use cpi::ids::{ContentDigest, MemberId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -130,7 +130,6 @@ pub struct Opened {
 
 /// Like [`Opened`], with extensions and signatures.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Received {
     /// The readable messages, each statement with its signed form.
     pub messages: Vec<(Extended<Message>, Option<SignedStatement>)>,
@@ -144,7 +143,6 @@ pub struct Received {
 
 /// A provider's statement, as the bytes that it signed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SignedStatement {
     /// The encoded message.
     pub statement: Bytes,

@@ -6,13 +6,12 @@ use super::message::Attempt;
 use super::negotiator::Negotiator;
 use crate::capability::EXTENSIONS;
 use crate::extension::{Extensions, tags};
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use std::collections::BTreeMap;
 
 /// The money that new runs may use, in millionths: the limits, less all that is spent or committed. Whoever is not listed has no limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Funds {
     /// By project and currency.
     pub projects: BTreeMap<String, BTreeMap<String, u64>>,
@@ -24,7 +23,6 @@ pub struct Funds {
 
 /// The origin's knowledge of the tasks that it holds.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct HeldRuns {
     /// The bound runs, and whether each is known to run now: its provider is reachable, has reported its start to this
     /// incarnation and renews its lease.
@@ -32,7 +30,6 @@ pub struct HeldRuns {
     /// The tasks that have had a run, and have a budget or else wait under a quote.
     pub budgeted: Vec<TaskId>,
     /// The tasks that wait for money, each with the task that alerts name.
-    #[doc(hidden)]
     pub unpaid: Vec<(TaskId, TaskId, super::ceiling::Shortfall)>,
 }
 

@@ -2,7 +2,7 @@
 //! time to time, and passes it back at its start.
 
 use super::negotiator::Negotiator;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
 

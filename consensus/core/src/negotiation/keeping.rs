@@ -11,7 +11,7 @@ use super::rows::{Batch, Output};
 use crate::custody;
 use crate::custody::Custodian;
 use crate::extension::Extensions;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use std::collections::VecDeque;
 

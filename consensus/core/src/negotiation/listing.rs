@@ -6,7 +6,7 @@ use super::provider::Provider;
 use super::record::LeasePhase;
 use crate::catalogue::{Catalogue, ClassEntry, ClassStatus, Listing, PoolDetails, PoolEntry, PoolStatus};
 use crate::catalogue::{Room, ShapeStatus, Supply, Update};
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::identifier::Cpi;
 use cpi::resource::{PoolSpec, Quantity};
 use std::collections::BTreeMap;

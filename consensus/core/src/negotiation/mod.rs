@@ -27,7 +27,6 @@ mod booking;
 pub(crate) mod booking_terms;
 mod capacity;
 mod cause;
-#[doc(hidden)]
 pub mod ceiling;
 mod charging;
 mod class_price;
@@ -90,6 +89,7 @@ pub use crate::legacy::{is_order_failure, is_order_wait, is_over_limit, is_start
 pub use action::{Action, PersistId, RunOrder};
 pub use amount::{in_words, price_in_words};
 pub use booking::{BookedPeriod, Booking, BookingOrder, BookingQuery};
+pub use booking_terms::{BookingTerms, Cancellation, CancellationTerms};
 pub use capacity::{ChipSet, Seat, Seats};
 pub(crate) use cause::Canceller;
 pub use cause::Cause;
@@ -97,10 +97,8 @@ pub use charging::{ChargedRun, ChargingTerms, CheckpointMark, RunEnding};
 pub use class_price::{ClassPrice, is_priced};
 pub use compat::features_of;
 pub use config::{Flaw, NegotiationConfig, ProviderPolicy, Weights};
-#[doc(hidden)]
 pub use confinement::Confinement;
 pub use contents::long_contents;
-#[doc(hidden)]
 pub use cost::declared_result_bytes;
 pub use cost::{MaxCost, RunTime, price_of};
 pub use counter::{Counter, Line, ROUNDS_MAX, Side};
@@ -127,12 +125,10 @@ pub use message::{
 pub use need::{ChipNeed, DOCUMENT_BYTES_MAX, Need, Preferences, VARIANTS_MAX, VariantNeed};
 pub use negotiator::Negotiator;
 pub use origin::OriginStats;
-#[doc(hidden)]
 pub use origin::fallback::{EarlierCheckpoint, Fallback};
 pub use origin::notes::RunNote;
 pub use origin::queueing::QueuePlace;
 pub use origin::sizing::amounts::default_size;
-#[doc(hidden)]
 pub use origin::sizing::survey::SuitableClass;
 pub use origin::spending::{Allowance, BUDGET_PRINCIPAL};
 pub use origin::starts::{StartComparison, StartOption};
@@ -142,9 +138,7 @@ pub use pace::DigestPace;
 pub use peer::{Experience, Learned};
 pub use planned::{Choice, PlanResult, PlannedOffer};
 pub use policy::Policy;
-#[doc(hidden)]
 pub use provider::confined::TakenChips;
-#[doc(hidden)]
 pub use provider::machines::{MachineNeed, MachineUse};
 pub use provider::{ClosedServers, Growth, HostInput, MachineDemand, WithheldChips, WorkerServers};
 pub use provider::{OwnPool, PlatformLimits, PriceSchedule, ProviderStats, QuoteRequest, Restrictions, Signal};
@@ -161,13 +155,8 @@ pub use spot::{SpotHistory, SpotTerms, SpotTermsError};
 pub use start_failure::start_failure;
 pub use stay::{CARBON_G_PER_KWH, CHIP_W, CORE_W, Site, Stay};
 pub use target::Target;
-#[doc(hidden)]
 pub use task_price::{ListPrice, TaskPrice};
 pub use work_order::{ORDER_BARRED_MS, duration_in_words, order_failure};
-
-/// The name of [`RankingRequest`] in release 0.1.0.
-#[deprecated(note = "renamed to `RankingRequest`")]
-pub type Question<'a> = RankingRequest<'a>;
 
 #[cfg(test)]
 mod tests;

@@ -183,7 +183,7 @@ impl VariantNeed {
 impl Need {
     /// Content digest of the canonical encoding. Offers refer to the need by it.
     pub fn digest(&self) -> ContentDigest {
-        ContentDigest::of(&crate::codec::encode(1, self).expect("a need has only plain fields"))
+        ContentDigest::of(&consensus_base::codec::encode(1, self).expect("a need has only plain fields"))
     }
 
     /// Reads the need out of a task document; chip names and amounts of compute are resolved with the dictionary.
@@ -316,7 +316,7 @@ impl Preferences {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::{FRAME_BYTES_MAX, decode, encode};
+    use consensus_base::codec::{FRAME_BYTES_MAX, decode, encode};
 
     #[test]
     fn a_refusal_compares_the_chip_memory_only_if_that_is_short() {

@@ -34,7 +34,7 @@ use crate::capability::Capabilities;
 use crate::custody;
 use crate::custody::Custodian;
 use crate::extension::{Extensions, tags};
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
@@ -68,7 +68,7 @@ pub struct Negotiator {
     rng: ChaCha8Rng,
     pub(super) out: Outbox,
     /// The wall clock at the latest input, from which list prices count.
-    pub(super) pricing_time: crate::time::Timestamp,
+    pub(super) pricing_time: consensus_base::time::Timestamp,
 }
 
 impl Negotiator {
@@ -92,7 +92,7 @@ impl Negotiator {
             provider: Provider::new(me, incarnation, config),
             rng,
             out,
-            pricing_time: crate::time::Timestamp(0),
+            pricing_time: consensus_base::time::Timestamp(0),
         }
     }
 
@@ -111,7 +111,6 @@ impl Negotiator {
     }
 
     /// Whether the task of a run that is leased here could start in another pool now, as far as this node can see.
-    #[doc(hidden)]
     pub fn has_room_elsewhere(&self, now: Now, run: super::Attempt) -> bool {
         self.provider.lease_record(run).is_some_and(|lease| self.origin.sees_other_pool(now, lease))
     }
@@ -128,7 +127,6 @@ impl Negotiator {
     }
 
     /// Reports that `member` has a new connection, after a loss or in place of another.
-    #[doc(hidden)]
     pub fn handle_connection(&mut self, now: Now, member: MemberId) {
         self.provider.reconnected(now, member, &mut self.out);
         self.settle(now);

@@ -1,6 +1,6 @@
 //! The outcome of a run, as sent between nodes and stored.
 
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::Reason;
 use serde::{Deserialize, Serialize};
@@ -66,7 +66,7 @@ pub struct EndedRun {
 impl RunOutcome {
     /// Content digest of the canonical encoding, by which custody compares ends.
     pub fn digest(&self) -> ContentDigest {
-        ContentDigest::of(&crate::codec::encode(1, self).expect("an outcome has only plain fields"))
+        ContentDigest::of(&consensus_base::codec::encode(1, self).expect("an outcome has only plain fields"))
     }
 
     /// Whether the run succeeded.

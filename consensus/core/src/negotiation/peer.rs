@@ -3,7 +3,7 @@
 //!
 //! All arithmetic is integer. Estimates track their uncertainty and are optimistic about untried regions.
 
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 
 /// Consecutive timeouts that open the breaker.
 const MISSES_MAX: u32 = 3;

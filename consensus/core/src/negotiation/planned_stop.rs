@@ -15,7 +15,7 @@ use super::negotiator::Negotiator;
 use super::outage::PlannedStop;
 use crate::capability;
 use crate::extension::{Extensions, tags};
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -73,7 +73,6 @@ impl Negotiator {
 
     /// Makes this origin give a run up as soon as its lease expires, and count that as an attempt, as releases before
     /// 0.3.0 do. For comparisons in the simulator.
-    #[doc(hidden)]
     pub fn give_up_expired_runs(&mut self) {
         self.origin.tolerates_outages = false;
     }

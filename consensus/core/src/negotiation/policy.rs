@@ -10,7 +10,6 @@ use cpi::task::Objective;
 /// How a region ranks providers, and whom it serves within which limits. The fields replace those of the same name in
 /// [`NegotiationConfig`] and its `provider`. Existing offers and leases are not affected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the configuration documents each field")]
 pub struct Policy {
     pub weights: Weights,
     pub credit: CreditPolicy,

@@ -14,7 +14,7 @@
 use super::message::ClassUpdate;
 use super::negotiator::Negotiator;
 use crate::extension::{Extensions, tags};
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +47,6 @@ pub(crate) struct Called {
 
 /// How waiting tasks are ordered. Nodes use the defaults; the simulator can compare others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueuePolicy {
     /// Shorter tasks of the same project and priority may overtake a task for this many typical run times of its server
     /// class. With 0 the order is first come, first served.
@@ -59,7 +58,6 @@ pub struct QueuePolicy {
     /// Whether run times are predicted from earlier runs, or taken to be half of `max_runtime`.
     pub predicts: bool,
     /// A bug that tests inject.
-    #[doc(hidden)]
     pub ignores_reservations: bool,
 }
 

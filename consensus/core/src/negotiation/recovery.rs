@@ -8,8 +8,8 @@ use super::{
 use crate::admission::{Admission, RunProfile, TaskOwner};
 use crate::custody::{self, Binding, CustodyRecord};
 use crate::extension::{Extensions, tags};
-use crate::time::Timestamp;
 use bytes::Bytes;
+use consensus_base::time::Timestamp;
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, LeaseId, MemberId, TaskId};
 use cpi::resource::{Firmness, Quantity};
@@ -51,7 +51,6 @@ pub fn submission_proof(key: &SigningKey, task: TaskId, principal: &str, documen
 
 /// What one member stores about a task.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TaskCopy {
     /// The task as submitted.
     pub record: TaskRecord,

@@ -13,7 +13,7 @@ use super::shape::Shape;
 use super::spot::SpotTerms;
 use super::target::Target;
 use crate::catalogue::{Catalogue, Listing, PoolTerms, Reclaimable, Room};
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::dictionary::Dictionary;
 use cpi::filter::{Filter, IdentifierSource, StatusSource};
 use cpi::identifier::Cpi;

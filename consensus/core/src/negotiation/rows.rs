@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 /// Identifies a record that can have extensions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Row {
     /// A task's custody record.
     Task(TaskId),
@@ -19,7 +18,6 @@ pub enum Row {
     /// A placement decision.
     Decision(Attempt),
     /// The servers that a provider keeps for a task. This row has only extensions, and is written without a record.
-    #[doc(hidden)]
     KeptServers(TaskId),
 }
 
@@ -45,7 +43,6 @@ impl RowExtensions {
     }
 
     /// The rows of kept servers. Those with `None` are to be deleted.
-    #[doc(hidden)]
     pub fn kept_servers(&self) -> impl Iterator<Item = (TaskId, Option<&Extensions>)> {
         self.0.iter().filter_map(|(row, extensions)| {
             let Row::KeptServers(task) = row else { return None };
@@ -84,7 +81,6 @@ impl From<Vec<Record>> for Batch {
 
 /// A state machine's action, with the extensions of what it sends or writes.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Output<A = super::Action> {
     /// What the driver must do.
     pub action: A,

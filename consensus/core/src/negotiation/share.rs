@@ -2,7 +2,7 @@
 //! to origins: the account with the lowest recent use per weight is served first.
 
 use super::quota::{Quota, Usage};
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::resource::Quantity;
 
 /// Time constant of the moving average of use, in ms. Its half-life is a day, so that jobs of days count.

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 /// The terms on which a pool sells spot capacity. Peers receive them by position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SpotTerms {
     /// The discount on the guaranteed price, in permille.
     pub discount_permille: u32,
@@ -22,7 +21,6 @@ pub struct SpotTerms {
 
 /// Why spot terms are refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SpotTermsError {
     /// The discount exceeds the price.
     #[error("the spot discount is at most 100 %")]
@@ -79,7 +77,6 @@ impl SpotTerms {
 
 /// What a task's holder records about its spot runs. It is replicated with the task.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SpotHistory {
     /// The terms of the latest run; `None` if that was guaranteed.
     pub terms: Option<SpotTerms>,

@@ -3,7 +3,7 @@
 
 use super::message::Accepted;
 use super::region::Region;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::resource::{Quantity, RegionPlace};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! A timer queue with at most one timer per key and cheap rescheduling.
 
-use crate::table::Table;
-use crate::time::Monotonic;
+use consensus_base::table::Table;
+use consensus_base::time::Monotonic;
 use std::collections::BTreeSet;
 use std::hash::Hash;
 

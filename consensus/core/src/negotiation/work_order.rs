@@ -1,7 +1,7 @@
 //! What origins and providers share about manual pools, where a person prepares each run on a work order.
 
 use crate::legacy::wording::{WAITING_FOR_ORDER_IN, WORK_ORDER};
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::reason::{Reason, ReasonCode};
 
 /// How long a pool declines a task whose order it did not fulfil, in ms.

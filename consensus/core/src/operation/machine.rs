@@ -1,7 +1,7 @@
 //! The state machine that tracks all open operations of a node.
 
 use super::record::{Observation, ObservedState, OperationPhase, OperationRecord, Verb};
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

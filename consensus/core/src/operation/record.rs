@@ -1,7 +1,7 @@
 //! The persisted record of an operation.
 
-use crate::time::Timestamp;
 use bytes::Bytes;
+use consensus_base::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::reason::Reason;
 use cpi::resource::Quantity;

@@ -1,8 +1,8 @@
 //! Operations must converge despite late, duplicated, reordered or lost responses, and despite node crashes.
 
 use super::*;
-use crate::time::{Monotonic, Now, Timestamp};
 use bytes::Bytes;
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
 use cpi::resource::Quantity;

@@ -7,7 +7,7 @@ mod score;
 
 use crate::formula::DAY_MS;
 use crate::{Citation, Evidence, Kind, Subject};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;

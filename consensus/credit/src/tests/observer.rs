@@ -2,13 +2,13 @@
 
 use super::{PROVIDER, day};
 use crate::{Kind, Observer, Subject};
+use consensus_base::time::Timestamp;
 use consensus_core::custody::{Binding, CancelMark, CustodyRecord, EndMark};
 use consensus_core::extension::Extensions;
 use consensus_core::negotiation::{
     Actor, Cause, EndedRun, EventKind, LeasePhase, LeaseRecord, Need, Record, Row, RowExtensions, RunOutcome, Seats,
     Target, TaskEvent, TaskRecord, TaskState,
 };
-use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::ReasonCode;
 use cpi::resource::{Firmness, Quantity};

@@ -4,7 +4,7 @@ use super::{PROVIDER, day, seeds};
 use crate::formula::DAY_MS;
 use crate::probe::{OVERHEAD_PPM_MAX, Resources, Schedule, Verdict, judge};
 use crate::{Citation, Kind};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use rand::RngExt as _;
 
 #[test]

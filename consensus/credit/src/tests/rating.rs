@@ -4,7 +4,7 @@ use super::{day, seeds};
 use crate::formula::{NEWCOMER, SCORE_MAX};
 use crate::rating::{RatingError, Ratings, SignedRatings, median};
 use crate::{Ledger, RatingTable};
-use consensus_core::codec;
+use consensus_base::codec;
 use cpi::ids::MemberId;
 use ed25519_dalek::SigningKey;
 use rand::RngExt as _;

@@ -3,7 +3,7 @@
 use super::{PROVIDER, day, evidence, seeds};
 use crate::formula::{Effect, HORIZON_DAYS, NEWCOMER, SCORE_MAX};
 use crate::{Entry, Evidence, Kind, Ledger, Points, Subject};
-use consensus_core::codec;
+use consensus_base::codec;
 use cpi::ids::MemberId;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;

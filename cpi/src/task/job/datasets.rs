@@ -12,7 +12,6 @@ const NAME_BYTES_MAX: usize = 64;
 
 /// A dataset of a project, written `NAME` or `NAME@VERSION`, with or without `data:`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DatasetRef {
     /// The name.
     pub name: String,
@@ -53,7 +52,6 @@ impl fmt::Display for DatasetRef {
 /// An input that is a dataset. The run gets it as a read-only folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct DatasetInput {
     /// Relative path in the run's directory.
     pub path: String,
@@ -66,7 +64,6 @@ pub struct DatasetInput {
 
 /// The facts about a version of a dataset that placement and staging need.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PinnedDataset {
     /// The region of its project.
     pub home: MemberId,
@@ -96,7 +93,6 @@ impl PinnedDataset {
 
 /// An output that becomes a new version of a dataset if the task succeeds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DatasetOutput {
     /// Its position in the task's `outputs`.
     pub index: usize,

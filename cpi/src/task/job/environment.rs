@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 /// Python packages and other software, which a separate task installs once for all runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Environment {
     /// A `requirements.txt`, `pyproject.toml`, `uv.lock`, `poetry.lock`, `setup.py` or `environment.yml`. A client
     /// uploads it as an input, and replaces this with that input's path.

@@ -44,49 +44,34 @@ impl JobFeatures {
     /// The same for ModelScope.
     pub const MODELSCOPE: Self = Self(1 << 13);
     /// The restart of a stalled run. The node provides this on every backend.
-    #[doc(hidden)]
     pub const STALL_TIMEOUT: Self = Self(1 << 14);
     /// `checkpoint.own_shards`. The node accepts it on every backend.
-    #[doc(hidden)]
     pub const OWN_SHARDS: Self = Self(1 << 23);
     /// A checkpoint of several paths, or of the run's whole folder.
-    #[doc(hidden)]
     pub const CHECKPOINT_PATHS: Self = Self(1 << 15);
     /// A number of copies of the task's choice. The node provides this on every backend.
-    #[doc(hidden)]
     pub const COPIES: Self = Self(1 << 16);
     /// The field `shared_folder`: the backend's servers have a file system in common.
-    #[doc(hidden)]
     pub const SHARED_FOLDER: Self = Self(1 << 18);
     /// Datasets from Hugging Face. The node provides this with [`Self::HUGGING_FACE`].
-    #[doc(hidden)]
     pub const HUB_DATASETS: Self = Self(1 << 19);
     /// The field `environment`. The node provides this like [`Self::DATASETS`].
-    #[doc(hidden)]
     pub const ENVIRONMENTS: Self = Self(1 << 24);
     /// Runs can reach a package index, and so build an environment.
-    #[doc(hidden)]
     pub const BUILDS: Self = Self(1 << 25);
     /// A run without an image finds Python, or a program that installs it.
-    #[doc(hidden)]
     pub const PYTHON: Self = Self(1 << 26);
     /// Servers for an environment that was built on x86-64.
-    #[doc(hidden)]
     pub const X86_64: Self = Self(1 << 27);
     /// The same for 64-bit Arm.
-    #[doc(hidden)]
     pub const AARCH64: Self = Self(1 << 28);
     /// A machine has NVIDIA's driver, of a known version. No task asks for it.
-    #[doc(hidden)]
     pub const CUDA: Self = Self(1 << 17);
     /// The driver supports CUDA 12. Servers whose driver is unknown are assumed to have it.
-    #[doc(hidden)]
     pub const CUDA_12: Self = Self(1 << 30);
     /// The same for CUDA 13.
-    #[doc(hidden)]
     pub const CUDA_13: Self = Self(1 << 31);
     /// The features that depend on the driver. They differ by server class, and not by pool.
-    #[doc(hidden)]
     pub const CUDA_VERSIONS: Self = Self::CUDA_12.with(Self::CUDA_13);
 
     const NAMES: &[(Self, &str)] = &[
@@ -121,7 +106,6 @@ impl JobFeatures {
     ];
 
     /// Those of [`Self::CUDA_VERSIONS`] that a driver for this major version of CUDA has.
-    #[doc(hidden)]
     pub const fn up_to_cuda(major: u8) -> Self {
         match major {
             13.. => Self::CUDA_VERSIONS,

@@ -9,7 +9,6 @@ use std::str::FromStr;
 /// Whether a provider may take a run's capacity back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum CapacityKind {
     /// The run keeps its capacity until it ends.
     #[default]
@@ -22,7 +21,6 @@ pub enum CapacityKind {
 
 /// When a task's first run may be placed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum StartTime {
     /// As soon as there is capacity.
     #[default]
@@ -36,7 +34,6 @@ pub enum StartTime {
 /// Text that is not a [`StartTime`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected `now`, `best`, or a date and time with its offset from UTC, such as 2027-01-31T22:00+08:00")]
-#[non_exhaustive]
 pub struct ParseStartError;
 
 impl FromStr for StartTime {

@@ -8,7 +8,6 @@ use std::str::FromStr;
 
 /// A service that hosts models.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Hub {
     /// Hugging Face.
     HuggingFace,
@@ -52,7 +51,6 @@ impl Hub {
 
 /// A repository and, optionally, one of its branches, tags or commits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ModelSource {
     /// Its hub.
     pub hub: Hub,
@@ -61,13 +59,11 @@ pub struct ModelSource {
     /// `None` for the default branch.
     pub revision: Option<String>,
     /// Whether it is one of the hub's datasets.
-    #[doc(hidden)]
     pub is_dataset: bool,
 }
 
 impl ModelSource {
     /// Its URL without the revision.
-    #[doc(hidden)]
     pub fn name(&self) -> String {
         let kind = if self.is_dataset { "datasets/" } else { "" };
         format!("{}://{kind}{}", self.hub.scheme(), self.repository)
@@ -122,7 +118,6 @@ impl fmt::Display for ModelSource {
 
 /// An input that is a model. The run gets it as a read-only folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ModelInput {
     /// Relative path in the run's directory.
     pub path: String,

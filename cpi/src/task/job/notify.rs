@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// Who gets a message about a task, and when. It stays at the task's origin.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Notification {
     /// Mail addresses, and names of secrets that hold the URL of a webhook.
     pub to: Vec<String>,
@@ -18,7 +17,6 @@ pub struct Notification {
 /// An event of a task that can cause a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum NotifyEvent {
     /// Its first run started.
     Start,

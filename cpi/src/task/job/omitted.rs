@@ -12,7 +12,6 @@ use serde_json::{Map, Value};
 /// A field of `resources` that has a default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Amount {
     /// Cores.
     Cpu,

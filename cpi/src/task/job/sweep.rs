@@ -18,7 +18,6 @@ const FOLDER_CHARS_MAX: usize = 100;
 
 /// Why the field `sweep` is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SweepError {
     /// An entry is not `NAME=VALUES`.
     #[error("{0:?} is not NAME=VALUES: write lr=0.1,0.01 or seed=1..5, and in YAML put it in quotes")]
@@ -202,7 +201,6 @@ fn substitute(text: &str, values: &[(&str, &str)]) -> String {
 
 impl TaskDocument {
     /// Turns a sweep into its element `index`. The values go into the command, the paths, the variables and the name.
-    #[doc(hidden)]
     pub fn select_sweep_element(&mut self, index: u32) {
         let Some(sweep) = Sweep::of(&std::mem::take(&mut self.job.sweep)) else { return };
         let values = sweep.values(index);

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 /// A volume of the task's project, which keeps its files from one task to the next.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LastingVolume {
     /// Its name in the project.
     pub name: String,
@@ -28,7 +27,6 @@ impl LastingVolume {
 
 /// Where a lasting volume is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct VolumeSite {
     /// The volume.
     pub id: TaskId,

@@ -3,7 +3,7 @@
 use super::trace::Fault;
 use super::{Order, RunEnd, SERVERS, Scheduler};
 use crate::goodput::{CHECKPOINT_EVERY_MS, DAY_MS, HOUR_MS, MINUTE_MS};
-use consensus_gang::internal::Verdict;
+use consensus_gang::Verdict;
 use cpi::reason::ReasonCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -10,7 +10,7 @@ mod trace;
 
 use super::{DAY_MS, GoodputArgs};
 use cluster::{Cluster, JobKind, Totals};
-use consensus_gang::internal::Verdict;
+use consensus_gang::Verdict;
 use std::collections::BTreeSet;
 use std::path::Path;
 

@@ -5,13 +5,13 @@ use super::{Order, RunEnd, SERVERS, Scheduler};
 use crate::goodput::{DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::testing::{gpu_task, place, pool, submission};
 use crate::trace::number;
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_core::catalogue::Update;
 use consensus_core::negotiation::{
     Action, Attempt, HostInput, Input, NegotiationConfig, Negotiator, Output, OwnPool, Record, Restrictions, RunNotice,
     RunOrder, RunOutcome, Submission, TaskState,
 };
-use consensus_core::time::{Monotonic, Now, Timestamp};
-use consensus_gang::internal::judge;
+use consensus_gang::judge;
 use cpi::dictionary::Dictionary;
 use cpi::ids::MemberId;
 use cpi::task::Durability;

@@ -145,7 +145,7 @@ pub struct RegisterPlugin {
     /// Resource limits per process: `memory_bytes`, `cpu_milli`, `files`.
     #[schema(value_type = Object)]
     #[serde(default)]
-    pub limits: adapter_contract::internal::Limits,
+    pub limits: adapter_contract::Limits,
     /// Its pools, as the configuration would declare them.
     #[schema(value_type = Vec<Object>)]
     #[serde(default)]

@@ -87,7 +87,6 @@ pub struct AlertView {
 
 /// An alert with its affected tasks and its end.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct AlertDetails {
     /// The alert.
     #[serde(flatten)]
@@ -108,7 +107,6 @@ pub struct AlertDetails {
 
 /// A task that a fault affects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct AffectedTask {
     /// The task's id.
     pub id: String,

@@ -31,7 +31,6 @@ pub struct MissingArtifacts {
 }
 
 /// The missing artifacts, and how they may be named.
-#[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct MissingWithNaming {
     #[serde(flatten)]
@@ -43,7 +42,6 @@ pub struct MissingWithNaming {
 
 /// The chunks of a list from `from` up to, but not including, `to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ChunkRange {
     /// The index of the first.
     pub from: u64,
@@ -60,7 +58,6 @@ impl ChunkRange {
 
 /// The state of an upload in chunks.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct UploadView {
     /// Whether the artifact is stored, so that nothing more is to be sent.
     pub is_stored: bool,
@@ -72,7 +69,6 @@ pub struct UploadView {
 
 /// The files that travel between regions for a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct TransferView {
     /// The region that receives them, such as `beijing`. Absent if nothing travels.
     pub region: Option<String>,

@@ -1,6 +1,6 @@
 //! The terms on which pools are booked, and the cancellation of a booking.
 
-use consensus_core::internal::CancellationTerms;
+use consensus_core::negotiation::CancellationTerms;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -7,7 +7,6 @@ use utoipa::ToSchema;
 
 /// Servers that a region would sell. An offer reserves nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct BookingOfferView {
     /// The region that has the servers.
     pub region: String,
@@ -38,21 +37,18 @@ pub struct BookingOfferView {
     /// ISO 4217; empty if the pool has no price.
     pub currency: String,
     /// What a cancellation costs. Absent if a region's release has no terms: it is then free, and counts from its arrival.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancellation: Option<CancellationTermsView>,
 }
 
 /// The offers of all regions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct BookingOffers {
     /// Those that begin as asked, cheapest first, and then the others by their start.
     pub items: Vec<BookingOfferView>,
     /// The regions that did not respond.
     pub unreachable: Vec<String>,
     /// Those among them that returned an error instead, such as a ban of the user, with its text.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub refusals: BTreeMap<String, String>,
 }
@@ -60,7 +56,6 @@ pub struct BookingOffers {
 /// How far a booking is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum BookingState {
     /// The provider has not responded yet. The request is repeated until it does, or is cancelled.
     #[default]
@@ -79,7 +74,6 @@ pub enum BookingState {
 
 /// A booking that this region has bought or sold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct BookingView {
     /// Its id, which its receipts have as their task.
     pub id: String,
@@ -90,7 +84,6 @@ pub struct BookingView {
     /// The region that pays.
     pub buyer: String,
     /// At its provider: the user of another region who ordered it, as `PSEUDONYM@REGION`.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guest: Option<String>,
     /// How far it is.
@@ -105,15 +98,12 @@ pub struct BookingView {
     /// Its servers, time and price.
     pub terms: BookingOfferView,
     /// While it is open: the most that the buyer pays for cancelling it now, besides the time so far. In millionths.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancellation_fee_micro: Option<u64>,
     /// Who ended it early, if that is known.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancelled: Option<CancellationView>,
     /// At its buyer: the sale as its provider signed it, for `causeway receipt verify`. Lists omit it.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed_sale: Option<String>,
 }
@@ -121,7 +111,6 @@ pub struct BookingView {
 /// A request to buy servers. Take the values from an offer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewBooking {
     /// 1 to 63 lower-case letters, digits and hyphens. It can be used again once the booking is over.
     pub name: String,
@@ -143,7 +132,6 @@ pub struct NewBooking {
     /// The currency of that price.
     pub currency: String,
     /// The strictest terms of cancellation that are accepted. Default: those that the pool has at the sale.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancellation: Option<CancellationTermsView>,
 }
@@ -151,7 +139,6 @@ pub struct NewBooking {
 /// A request to keep a booking's servers for longer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct BookingExtension {
     /// The new end, RFC 3339.
     pub until: String,

@@ -5,7 +5,6 @@ use utoipa::ToSchema;
 
 /// One version of a dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct DatasetView {
     /// `NAME@VERSION`.
     pub reference: String,
@@ -20,7 +19,6 @@ pub struct DatasetView {
     pub digest: Option<String>,
     /// The same manifest with the list names of its large parts, if it was uploaded so. A download by those names need
     /// not wait for the node to hash them.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed_digest: Option<String>,
     /// The size of `digest` and of its parts. Absent for a folder of the site.
@@ -70,7 +68,6 @@ pub struct DatasetView {
 
 /// The price of a stored copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct DatasetChargeView {
     /// The region that stores it.
     pub region: String,
@@ -82,7 +79,6 @@ pub struct DatasetChargeView {
 
 /// A copy of a dataset that is not complete.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct DatasetCopyView {
     /// The region that receives it.
     pub region: String,
@@ -98,7 +94,6 @@ pub struct DatasetCopyView {
 /// The next version of a dataset: `digest` and `size_bytes`, or `from`, or `site_folder`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewDataset {
     /// The uploaded manifest of a folder, as for a folder input.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -132,7 +127,6 @@ pub struct NewDataset {
 /// The operator's settings for datasets in this region.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct DatasetCacheSettings {
     /// The size of the cache on the node's disk. Default: half of the disk.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -152,7 +146,6 @@ pub struct DatasetCacheSettings {
 
 /// What this region caches and stores for others.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct DatasetCacheView {
     /// The settings, as they were set.
     pub settings: DatasetCacheSettings,
@@ -170,7 +163,6 @@ pub struct DatasetCacheView {
 
 /// A cached folder, or a dataset that is stored for another region.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct HeldDatasetView {
     /// What it is, such as `data:corpus@3 of beijing`.
     pub label: String,

@@ -11,7 +11,6 @@ pub const ELASTIC_PRINCIPAL: &str = "elastic/(region)";
 /// each existing one once it is idle.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ChangeElastic {
     /// This region's pool whose adapter provisions the machines. Required at first.
     pub source_pool: Option<String>,
@@ -46,7 +45,6 @@ pub struct ChangeElastic {
 /// How far a machine of an elastic pool has come.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ElasticMachineState {
     /// It was requested, and has not taken work yet.
     #[default]
@@ -82,7 +80,6 @@ impl ElasticMachineState {
 
 /// A machine of an elastic pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ElasticMachine {
     /// The name of its worker.
     pub name: String,
@@ -98,7 +95,6 @@ pub struct ElasticMachine {
 
 /// An elastic pool's settings and machines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ElasticPool {
     /// The pool of workers.
     pub pool: String,

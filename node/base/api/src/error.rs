@@ -1,7 +1,7 @@
 //! Converts errors of the lower crates into API problems: a status, a stable code, a hint and the invalid fields.
 
 use crate::problem::{ApiError, Code, FieldError};
-use adapter_contract::internal::{SwapError, UnknownPlugin};
+use adapter_contract::{SwapError, UnknownPlugin};
 use cpi::filter::FilterError;
 use cpi::identifier::{CpiError, CpiErrorKind, CpiField};
 use cpi::reason::{Reason, ReasonCode};
@@ -114,9 +114,9 @@ impl From<Reason> for ApiError {
     }
 }
 
-impl From<consensus_core::registry::Refusal> for ApiError {
-    fn from(refusal: consensus_core::registry::Refusal) -> Self {
-        use consensus_core::registry::Refusal as R;
+impl From<consensus_registry::Refusal> for ApiError {
+    fn from(refusal: consensus_registry::Refusal) -> Self {
+        use consensus_registry::Refusal as R;
         let text = refusal.to_string();
         match refusal {
             R::Invalid { field, expected } => {
@@ -145,9 +145,9 @@ impl From<consensus_core::registry::Refusal> for ApiError {
     }
 }
 
-impl From<consensus_core::registry::propose_error::ProposeError> for ApiError {
-    fn from(error: consensus_core::registry::propose_error::ProposeError) -> Self {
-        use consensus_core::registry::propose_error::ProposeError as P;
+impl From<consensus_registry::propose_error::ProposeError> for ApiError {
+    fn from(error: consensus_registry::propose_error::ProposeError) -> Self {
+        use consensus_registry::propose_error::ProposeError as P;
         let text = error.to_string();
         match error {
             P::Rejected(_) => Self::new(Code::Invalid, text),

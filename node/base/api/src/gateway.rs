@@ -9,7 +9,6 @@ pub const KEY_PREFIX: &str = "cws_";
 /// The limits of a key. An absent one does not apply.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct KeyLimits {
     /// Requests in a minute.
     pub requests_per_minute: Option<u64>,
@@ -22,7 +21,6 @@ pub struct KeyLimits {
 /// A key to create.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewServiceKey {
     /// Its name in the service and in usage reports: 1 to 64 letters, digits and `-_.`.
     pub name: String,
@@ -36,7 +34,6 @@ pub struct NewServiceKey {
 
 /// A key of a service, without its secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ServiceKeyView {
     /// Its name.
     pub name: String,
@@ -53,7 +50,6 @@ pub struct ServiceKeyView {
 
 /// A new key.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct CreatedServiceKey {
     /// The key.
     pub key: ServiceKeyView,
@@ -71,7 +67,6 @@ impl CreatedServiceKey {
 /// Requests and their tokens.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct UsageCounts {
     /// All requests.
     pub requests: u64,
@@ -91,7 +86,6 @@ pub struct UsageCounts {
 
 /// What one caller used of a service on one day.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ServiceUsage {
     /// The UTC day on which the requests began, such as `2026-01-31`.
     pub day: String,
@@ -110,7 +104,6 @@ impl ServiceUsage {
 
 /// A service's recent history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct Traffic {
     /// The time that a point covers.
     pub step_s: u64,
@@ -120,7 +113,6 @@ pub struct Traffic {
 
 /// The requests that ended within one step.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct TrafficPoint {
     /// The step's beginning, RFC 3339 UTC.
     pub time: String,

@@ -11,7 +11,6 @@ pub const DEADLINE_S_MAX: u64 = 7_776_000;
 /// What can be taken out of service.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum HostPart {
     /// The whole machine.
     #[default]
@@ -36,7 +35,6 @@ impl HostPart {
 /// Why a part gets no new runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum HostState {
     /// It failed a check, or runs in a row. It stays out until an operator returns it.
     Quarantined,
@@ -66,7 +64,6 @@ impl HostState {
 
 /// A machine, disk or chip that is out of service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct HostFault {
     /// The worker's name, or `@node`.
     pub host: String,
@@ -108,7 +105,6 @@ impl std::fmt::Display for HostFault {
 
 /// A machine on which this region runs commands itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct HostView {
     /// The worker's name, or `@node`.
     pub name: String,
@@ -121,7 +117,6 @@ pub struct HostView {
 /// A request to take a machine or a chip out of service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ExcludeHost {
     /// Only this chip.
     pub chip: Option<String>,
@@ -134,7 +129,6 @@ pub struct ExcludeHost {
 /// A request to end the quarantine or exclusion of a machine and its disk, or of a chip.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ReturnHost {
     /// This chip, instead of the machine.
     pub chip: Option<String>,
@@ -143,7 +137,6 @@ pub struct ReturnHost {
 /// A request to drain a region, a pool or a worker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct DrainRequest {
     /// Seconds after which the remaining runs get their grace period, save their checkpoints and are placed again.
     /// Without it, an earlier deadline stays. Uncordoning removes it.

@@ -1,6 +1,6 @@
 //! Request and response types of `/v1/members`, `/v1/ring` and `/v1/policy`.
 
-use consensus_core::registry::FederationPolicy;
+use consensus_registry::FederationPolicy;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -143,7 +143,6 @@ pub struct DefinePool {
 }
 
 /// Adds a pool or replaces its definition.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = DefinePool)]
@@ -159,7 +158,6 @@ pub struct DefinePoolWithAttributes {
 }
 
 /// Changes what the operator states about a pool. An omitted field keeps its value.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PoolAttributesChange {
@@ -179,7 +177,6 @@ pub struct PoolAttributesChange {
 }
 
 /// What the operator has stated about a pool, and the service types that result.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PoolAttributesView {
     /// The service types of its derived identifiers.

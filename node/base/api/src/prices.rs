@@ -9,7 +9,6 @@ use utoipa::ToSchema;
 
 /// The hourly prices of a server class, in millionths of the currency.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ClassPriceView {
     /// Per core.
     pub cpu_core_hour_micro: u64,
@@ -39,7 +38,6 @@ impl From<ClassPrice> for ClassPriceView {
 
 /// A pool with its terms of sale. If its classes' prices differ, the pool's own are the highest of each unit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct PricedPool {
     /// The pool.
     #[serde(flatten)]
@@ -104,7 +102,6 @@ impl PricedPool {
 /// What a warning is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum PriceProblem {
     /// The pool has no price now, and declines guests.
     Unpriced,
@@ -123,7 +120,6 @@ pub enum PriceProblem {
 
 /// A pool gives something away, or is about to lose its price.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct PriceWarning {
     /// Its kind.
     pub problem: PriceProblem,
@@ -141,7 +137,6 @@ impl PriceWarning {
 }
 
 /// A change to the software of a pool. A field that is absent keeps its value.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PoolSoftwareChange {
@@ -159,7 +154,6 @@ pub struct PoolSoftwareChange {
 /// The settings of a pool that apply apart from its definition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct PoolSettings {
     /// Whether its servers with chips take only tasks with chips.
     pub require_chips: bool,

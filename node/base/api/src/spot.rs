@@ -6,7 +6,6 @@ use utoipa::ToSchema;
 
 /// The terms on which capacity is sold that its provider may take back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct SpotView {
     /// The discount on the guaranteed price, in thousandths.
     pub discount_permille: u32,
@@ -25,7 +24,6 @@ impl From<SpotTerms> for SpotView {
 /// Changes a pool's spot terms. An absent field keeps its value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ChangeSpot {
     /// The discount in thousandths. Required if the pool has no terms yet.
     pub discount_permille: Option<u32>,
@@ -38,7 +36,6 @@ pub struct ChangeSpot {
 /// A pool's values from one time on. An absent one is not part of the series. Prices are in millionths of its currency.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct SeriesPoint {
     /// RFC 3339. The points within one hour are averaged.
     pub time: String,
@@ -55,7 +52,6 @@ pub struct SeriesPoint {
 /// Points to add to a pool's series. They replace the values of the same hours.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct AddPoints {
     /// Those older than 14 days, or more than 62 days ahead, are ignored.
     pub points: Vec<SeriesPoint>,
@@ -63,7 +59,6 @@ pub struct AddPoints {
 
 /// A pool's series.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct SeriesView {
     /// ISO 4217; empty if the pool is free of charge.
     pub currency: String,
@@ -81,7 +76,6 @@ pub struct SeriesView {
 
 /// One way to start a task, with the estimates for a run of `max_runtime`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct StartView {
     /// RFC 3339.
     pub at: String,
@@ -99,7 +93,6 @@ pub struct StartView {
 
 /// Starting a task now, compared with the best start within a day and its deadline. Other waiting tasks are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct StartsView {
     /// Null if no pool has room.
     pub now: Option<StartView>,

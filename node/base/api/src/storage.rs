@@ -8,17 +8,14 @@ pub const FULL_STORE_ADVICE: &str = "Delete results that are no longer needed (`
     delete TASK`), or have the operator free disk space or raise `artifacts.total_bytes_max`.";
 
 /// What to do about a failing storage engine.
-#[doc(hidden)]
 pub const ENGINE_ADVICE: &str = "Bring the store back, give it more space, or correct `[storage]` or its credentials. \
     New data waits on the node's disk meanwhile. If a store is gone for good, add its id to `storage.lost`.";
 
 /// What to do if another node owns the storage engine.
-#[doc(hidden)]
 pub const NOT_OWNER_ADVICE: &str = "If this node replaces the region's earlier node, make sure that the earlier one cannot \
     run again, and run `causeway storage claim`. If it is only a copy, stop it: `causeway restore --drill` tests a backup.";
 
 /// The S3 bucket or shared file system that holds the region's chunks.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EngineView {
     /// `storage.url`. Empty if the chunks return to the node's disk.
@@ -48,7 +45,6 @@ pub struct EngineView {
 }
 
 /// The node that a storage engine records as its owner.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OtherOwner {
     /// Its machine's name. Null before the store has been read, or if its release is older than 0.5.0.
@@ -71,7 +67,6 @@ impl std::fmt::Display for OtherOwner {
 }
 
 /// A place that held the chunks before `[storage]` changed.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EarlierStore {
     /// Null for the node's disk.
@@ -82,7 +77,6 @@ pub struct EarlierStore {
 }
 
 /// How far a change of `[storage]` has got.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EarlierStoreState {
@@ -95,7 +89,6 @@ pub enum EarlierStoreState {
 }
 
 /// What emptying the earlier stores deletes.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EmptyingPlan {
     /// Empty if there is nothing to do.
@@ -103,7 +96,6 @@ pub struct EmptyingPlan {
 }
 
 /// One part of an [`EmptyingPlan`].
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EmptiedStore {
     /// Null for the node's disk.
@@ -115,7 +107,6 @@ pub struct EmptiedStore {
 
 /// This node's artifact store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct StorageView {
     /// The size of all artifacts.
     pub used_bytes: u64,
@@ -133,14 +124,12 @@ pub struct StorageView {
     #[serde(default)]
     pub damaged_rows: std::collections::BTreeMap<String, u64>,
     /// The storage engine. Absent if the region uses only the node's disk.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine: Option<EngineView>,
 }
 
 /// A task or array that has files at this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct StoredTaskView {
     /// Its id.
     pub id: String,
@@ -158,7 +147,6 @@ pub struct StoredTaskView {
 
 /// Where a task's results are, and how long they stay. Only regions that respond are listed and counted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ResultsView {
     /// The task's id.
     pub task: String,
@@ -178,7 +166,6 @@ pub struct ResultsView {
 
 /// The effect of deleting a task's results.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct DeletedResults {
     /// The task's id.
     pub task: String,
@@ -190,14 +177,11 @@ pub struct DeletedResults {
     pub input_bytes: u64,
     /// With `purge`: the regions that have not purged their copies yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub purge: Option<PurgeView>,
 }
 
 /// The regions with a copy that a purge cannot reach at once.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
-#[doc(hidden)]
 pub struct PurgeView {
     /// The regions that are asked again until they respond, such as `dalian`.
     pub unreachable: Vec<String>,

@@ -3,13 +3,11 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The shell script with which the CLI and the node start JupyterLab in a run. No API.
-#[doc(hidden)]
+/// The shell script with which the CLI and the node start JupyterLab in a run.
 pub const JUPYTERLAB_SCRIPT: &str = include_str!("jupyterlab.sh");
 
 /// A folder of a running task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct RunFolderView {
     /// The folder's absolute path in the run.
     pub path: String,
@@ -21,7 +19,6 @@ pub struct RunFolderView {
 
 /// An entry of a running task's folder.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct RunFileView {
     /// Its name in the folder.
     pub name: String,
@@ -36,7 +33,6 @@ pub struct RunFileView {
 /// Whether the runs of a pool can be entered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct PoolExec {
     /// False refuses exec, SSH, ports and files, and closes those that are open.
     pub allowed: bool,

@@ -6,7 +6,6 @@ use utoipa::ToSchema;
 /// The state of a lasting volume.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum VolumeState {
     /// Tasks can use it, and it is charged.
     Ready,
@@ -37,7 +36,6 @@ impl VolumeState {
 /// A volume to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewVolume {
     /// 1 to 32 of a-z, 0-9 and `-`.
     pub name: String,
@@ -72,7 +70,6 @@ pub struct VolumeSize {
 /// A lasting volume. Start from `default()`, because fields may be added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = LastingVolumeView)]
-#[non_exhaustive]
 pub struct VolumeView {
     /// The id that its receipts and its backend use.
     pub id: String,
@@ -110,7 +107,6 @@ pub struct VolumeView {
 
 /// The limit on the total size of a project's volumes, or of those that a partner region keeps here.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct VolumeQuotaView {
     /// `project` or `partner`.
     pub kind: String,

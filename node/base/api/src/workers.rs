@@ -88,7 +88,6 @@ pub struct WorkerInvitation {
 
 /// Where a worker is in the network, for tasks with several ranks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct WorkerNetwork {
     /// All ranks of a task run in one domain. Null for the default one.
     pub domain: Option<String>,
@@ -98,7 +97,6 @@ pub struct WorkerNetwork {
 
 /// A worker with its place in the network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct NetworkedWorker {
     /// The worker.
     #[serde(flatten)]

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The fields of a task document that a workspace cannot have.
-#[doc(hidden)]
 pub const BATCH_FIELDS: &[&str] = &[
     "run",
     "command",
@@ -30,7 +29,6 @@ pub const BATCH_FIELDS: &[&str] = &[
 /// A workspace's idle time, and the commonest fields of its task document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct WorkspaceSpec {
     /// A container image, which needs `sh` and `sleep`.
     pub image: Option<String>,
@@ -55,7 +53,6 @@ pub struct WorkspaceSpec {
 /// A workspace to create and start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewWorkspace {
     /// 1 to 27 of a-z, 0-9 and `-`. Its tasks have this name, and its volume is `NAME-home`.
     pub name: String,
@@ -80,7 +77,6 @@ pub struct NewWorkspace {
 /// More time for a running workspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ExtendWorkspace {
     /// The time to add to this start. Later starts have the document's `max_runtime`.
     pub by_s: u64,
@@ -89,7 +85,6 @@ pub struct ExtendWorkspace {
 /// Options of one start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct StartWorkspace {
     /// Start without accelerators, on 1 core and 2 GiB.
     pub without_chips: bool,
@@ -98,7 +93,6 @@ pub struct StartWorkspace {
 /// The state of a workspace.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum WorkspaceState {
     /// Its task waits for capacity, or is being staged.
     Starting,
@@ -113,7 +107,6 @@ pub enum WorkspaceState {
 
 /// A workspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct WorkspaceView {
     /// Its name in its project.
     pub name: String,

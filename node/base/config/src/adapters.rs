@@ -3,8 +3,8 @@
 use crate::config::Config;
 use crate::pool::Pool;
 use crate::section::section;
-use adapter_contract::internal::Limits;
-use adapter_machine::internal::{Destination, DeviceOptions, LocalConfig as LocalBackend, UidRange};
+use adapter_contract::Limits;
+use adapter_machine::{Destination, DeviceOptions, LocalConfig as LocalBackend, UidRange};
 use cpi::ids::ContentDigest;
 use cpi::resource::PoolSpec;
 use serde::{Deserialize, Serialize};

@@ -61,7 +61,6 @@ impl Loaded {
 
     /// Returns a problem for each model in `chip_names` or the described devices that the active dictionary lacks, if it
     /// looks mistyped or cannot be used.
-    #[doc(hidden)]
     pub fn name_problems(&self) -> Vec<ConfigProblem> {
         let mut problems = Vec::new();
         let mut report = |key: String, message: String| {

@@ -48,7 +48,6 @@ impl EnvironmentsSection {
     }
 
     /// The variables that point builds to the proxy. `of_node` reads a variable of the node's process.
-    #[doc(hidden)]
     pub fn proxy_variables(&self, of_node: impl Fn(&str) -> Option<String>) -> BTreeMap<String, String> {
         let inherited = |name: &str| of_node(name).or_else(|| of_node(&name.to_ascii_uppercase()));
         let stated = |value: &String| Some(value.clone()).filter(|value| !value.is_empty());

@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 section! {
     /// How the node serves requests to services. See docs/services/services.md.
     #[derive(Eq)]
-    #[non_exhaustive]
     pub struct ServiceGatewaySection {
         /// IP:PORT for services without a model, with the TLS settings of `[http]`. Empty: no listener.
         pub listen: String = String::new(),

@@ -55,7 +55,7 @@ mod validate;
 pub use self::adapters::{
     ContainersSection, FakeConfig, GatewaySection, HostSection, Isolation, PluginSection, RemoteSection,
 };
-pub use adapter_machine::internal::Network;
+pub use adapter_machine::Network;
 pub use audit::AuditSection;
 pub use billing::BillingSection;
 pub use compat::{
@@ -85,8 +85,7 @@ pub use tickets::TicketsSection;
 pub use traces::TracesSection;
 pub use transfers::TransfersSection;
 
-/// Plumbing between the node's crates. This is no API: any release may change it.
-#[doc(hidden)]
+/// Plumbing between the node's crates.
 pub mod internal {
     pub use crate::adapters::{AdaptersSection, LocalSection};
     pub use crate::backup::BackupSection;

@@ -3,7 +3,7 @@
 use crate::Network;
 use crate::config::Config;
 use crate::validate::Check;
-use adapter_machine::internal::{Destination, LocalOptions, SandboxOptions};
+use adapter_machine::{Destination, LocalOptions, SandboxOptions};
 use std::collections::BTreeMap;
 
 impl Check {

@@ -8,7 +8,6 @@ use std::path::PathBuf;
 section! {
     /// How the two nodes of a region reach each other. See docs/operate/standby.md.
     #[derive(Eq)]
-    #[non_exhaustive]
     pub struct StandbySection {
         /// IP:PORT for the other node (TCP, mutual TLS). Opened only with a standby, an invitation or a `secret_file`.
         pub listen: String = "0.0.0.0:7483".to_owned(),

@@ -6,7 +6,6 @@ use crate::validate::Check;
 section! {
     /// How files travel between regions. See docs/data/transfers.md.
     #[derive(Eq)]
-    #[non_exhaustive]
     pub struct TransfersSection {
         /// Cap on all that this node sends; 0 for none, or at least 100000.
         pub send_bytes_per_second: u64 = 0,

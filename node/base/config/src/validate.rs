@@ -226,7 +226,7 @@ impl Check {
         if cgroup.is_empty() || cgroup.split('/').any(|part| part.is_empty() || part == "..") {
             self.refuse("adapters.local.cgroup", "expected a relative path without `..`", None);
         }
-        if let Err(expected) = adapter_machine::internal::ImageOptions::check_engine(&adapters.local.image_engine) {
+        if let Err(expected) = adapter_machine::ImageOptions::check_engine(&adapters.local.image_engine) {
             self.refuse("adapters.local.image_engine", expected, None);
         }
         if let Err(message) = adapters.local.devices.check() {
@@ -280,13 +280,13 @@ impl Check {
         self.runner_gateway(config);
         self.remote(config);
         let mut names = BTreeSet::new();
-        if config.adapters.plugin.len() > adapter_contract::internal::PLUGINS_MAX {
-            let message = format!("a node has at most {} plugins", adapter_contract::internal::PLUGINS_MAX);
+        if config.adapters.plugin.len() > adapter_contract::PLUGINS_MAX {
+            let message = format!("a node has at most {} plugins", adapter_contract::PLUGINS_MAX);
             self.refuse("adapters.plugin", message, None);
         }
         for (at, plugin) in config.adapters.plugin.iter().enumerate() {
             let key = |field: &str| format!("adapters.plugin.{at}.{field}");
-            if !adapter_contract::internal::is_name(&plugin.name) || matches!(plugin.name.as_str(), "local" | "fake") {
+            if !adapter_contract::is_name(&plugin.name) || matches!(plugin.name.as_str(), "local" | "fake") {
                 let expected = "1 to 32 lower-case letters, digits and hyphens, and not `local` or `fake`";
                 self.refuse(
                     &key("name"),
@@ -511,7 +511,7 @@ fn found_in(config: &Config) -> BTreeSet<String> {
     if folder.as_os_str().is_empty() {
         return BTreeSet::new();
     }
-    adapter_machine::internal::discover(folder).0.into_iter().map(|plugin| plugin.name).collect()
+    adapter_machine::discover(folder).0.into_iter().map(|plugin| plugin.name).collect()
 }
 
 fn transport(rest: &[&str]) -> bool {

@@ -20,13 +20,9 @@ mod routes;
 #[cfg(test)]
 mod tests;
 
-/// Plumbing for the other crates of the workspace. No API: any release may change it.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::graph::Dependant;
-    pub use crate::holding::{Holding, Presence};
-    pub use crate::object::{Effect, Id, Kind, Object};
-    pub use crate::record::{Dependencies, Source, unreadable};
-    pub use crate::removal::{Mode, Plan, Removal, RemovalQuery};
-    pub use crate::routes::router;
-}
+pub use graph::Dependant;
+pub use holding::{Holding, Presence};
+pub use object::{Effect, Id, Kind, Object};
+pub use record::{Dependencies, Source, unreadable};
+pub use removal::{Mode, Plan, Removal, RemovalQuery};
+pub use routes::router;

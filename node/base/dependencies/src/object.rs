@@ -11,7 +11,6 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = ObjectKind)]
-#[allow(missing_docs, reason = "each variant is a noun of the glossary")]
 pub enum Kind {
     Service,
     Workspace,

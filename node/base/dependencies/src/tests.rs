@@ -1,6 +1,6 @@
 //! Removals in a region whose objects are a list in memory.
 
-use crate::internal::*;
+use crate::*;
 use async_trait::async_trait;
 use node_api::access::{Owner, Rights};
 use node_api::problem::{ApiError, Code};

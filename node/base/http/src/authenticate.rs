@@ -11,7 +11,7 @@ use node_api::access::{CSRF_HEADER, Rights};
 use node_api::auth::bearer;
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::ticket::TICKET_PREFIX;
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use sha2::{Digest as _, Sha256};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,6 @@ pub trait Authority: Send + Sync {
         false
     }
     /// Whether the token with this id may lift the restrictions of a project's data. It has no entry either.
-    #[doc(hidden)]
     fn may_declassify(&self, _token_id: &str, _project: &str) -> bool {
         false
     }
@@ -146,7 +145,6 @@ pub fn require_exec(state: &AppState, caller: &Caller, project: String) -> Resul
 }
 
 /// Completes once the caller's token has expired, was revoked or has lost a permission.
-#[doc(hidden)]
 pub fn until_revoked(state: &AppState, caller: &Caller) -> BoxFuture<'static, ()> {
     match state.authority() {
         Some(authority) => revoked(Arc::clone(authority), caller.clone()).boxed(),

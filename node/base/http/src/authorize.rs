@@ -42,7 +42,7 @@ macro_rules! routes {
             $crate::authorize::add_route(&mut router, need, || {
                 let path = utoipa_axum::routes!(@path [path()] of $($handler)::+);
                 let methods = utoipa_axum::routes!(@path [methods()] of $($handler)::+);
-                $crate::internal::BoxedHandler::new($($handler)::+).into_route(&path, methods, || {
+                $crate::handler::BoxedHandler::new($($handler)::+).into_route(&path, methods, || {
                     let mut schemas = Vec::new();
                     let (_, operation, _) = utoipa_axum::routes!(@resolve_types $($handler)::+ : schemas);
                     (operation, schemas)
@@ -56,7 +56,6 @@ macro_rules! routes {
 /// The OpenAPI extension in which a need stays with its path while routers are merged. It is not published.
 const NEED_KEY: &str = "x-need";
 
-#[doc(hidden)]
 pub fn add_route(router: &mut OpenApiRouter<AppState>, need: Need, route: fn() -> UtoipaMethodRouter<AppState>) {
     let mut route = route();
     for (_, operation) in route.1.paths.values_mut().flat_map(operations) {
@@ -138,4 +137,10 @@ async fn authorize_task(state: &AppState, caller: &Caller, permission: Permissio
         Err(error) if error.code != Code::NotFound => Err(error),
         _ => Err(absent()),
     }
+}
+
+/// Whether the caller may lift the restrictions of the data of `project`.
+pub fn may_declassify(state: &AppState, caller: &crate::caller::Caller, project: &str) -> bool {
+    let Some(credential) = caller.credential() else { return true };
+    state.authority().is_some_and(|authority| authority.may_declassify(&credential.id, project))
 }

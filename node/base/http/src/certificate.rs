@@ -2,7 +2,7 @@
 
 use axum_server::tls_rustls::RustlsConfig;
 use cpi::ids::ContentDigest;
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_config::certificate::Validity;
 use node_telemetry::background::Ticks;
 use std::io;

@@ -16,9 +16,8 @@ mod examples;
 pub mod extract;
 pub mod fresh;
 pub mod guard;
+pub mod handler;
 pub mod idempotency;
-#[doc(hidden)]
-pub mod internal;
 mod json_limits;
 pub mod middleware;
 pub mod ports;

@@ -123,7 +123,7 @@ pub async fn front(State(state): State<AppState>, mut request: Request, next: Ne
     if !method.is_safe()
         && response.status().is_success()
         && (ESCROWED_PATHS.iter().any(|start| path.starts_with(start)) || ESCROWED_ROUTES.contains(&template))
-        && let Some(escrow) = state.extension::<node_storage::internal::restore::EscrowBarrier>()
+        && let Some(escrow) = state.extension::<node_storage::restore::EscrowBarrier>()
     {
         Box::pin(escrow.wait()).await;
     }

@@ -282,7 +282,6 @@ pub trait TaskPort: Send + Sync {
         text.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("id", error.to_string()))
     }
     /// Like [`Self::resolve`], for a task that `caller` will stop or whose results it will delete.
-    #[doc(hidden)]
     async fn resolve_target(
         &self,
         text: &str,

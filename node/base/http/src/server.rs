@@ -167,7 +167,7 @@ pub fn router(routes: OpenApiRouter<AppState>, state: AppState) -> Router {
 /// Like [`router`], but builds no schemas: `routes` is called again when the document is first requested.
 pub fn lazy_router(routes: fn() -> OpenApiRouter<AppState>, state: AppState) -> Router {
     let document = Box::new(move || document::complete(routes().into_openapi()).to_string());
-    with_middleware(crate::internal::without_descriptions(routes), document, state)
+    with_middleware(crate::handler::without_descriptions(routes), document, state)
 }
 
 fn with_middleware(

@@ -11,7 +11,7 @@ use crate::ports::{
 use crate::refusals::RecentRefusals;
 use async_trait::async_trait;
 use axum::http::{Extensions, HeaderValue, Method};
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use consensus_store::{Records, StoreError};
 use cpi::dictionary::Dictionary;
 use cpi::ids::RegionName;

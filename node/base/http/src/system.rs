@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use node_api::system::{Readiness, Version};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use utoipa_axum::router::OpenApiRouter;
 
 /// Liveness probe: succeeds if the process responds.

@@ -5,7 +5,7 @@
 //! a unique number.
 
 use crate::Identity;
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
 use consensus_store::{RecordBatch, Records, StoreError};
 use ed25519_dalek::SigningKey;
 use node_api::problem::{ApiError, Code};

@@ -1,7 +1,7 @@
 //! The mesh's startup settings, and their conversion from the node's configuration.
 
 use crate::StartMeshError;
-use consensus_core::envelope::Federation;
+use consensus_base::envelope::Federation;
 use cpi::ids::{MemberId, RegionName};
 use std::collections::BTreeMap;
 use std::time::Duration;

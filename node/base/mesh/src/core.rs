@@ -14,9 +14,9 @@ use crate::transport::Sockets;
 use crate::{Handlers, MeshError, MeshStats, PeerEvent, RosterEntry, addresses, capabilities};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use consensus_base::envelope::Federation;
 use consensus_core::capability::Capabilities;
-use consensus_core::envelope::Federation;
-use consensus_core::membership::{Candidate, PEERS_MAX, choose_peers};
+use consensus_registry::membership::{Candidate, PEERS_MAX, choose_peers};
 use cpi::ids::MemberId;
 use libp2p::gossipsub::{MessageAcceptance, MessageId};
 use libp2p::{Multiaddr, PeerId};
@@ -83,7 +83,7 @@ pub(super) struct Core {
     pub is_started: AtomicBool,
     pub mute: std::sync::OnceLock<Mute>,
     /// Set only in tests.
-    pub simulated_links: std::sync::OnceLock<Arc<dyn crate::internal::SimulatedLinks>>,
+    pub simulated_links: std::sync::OnceLock<Arc<dyn crate::testing::SimulatedLinks>>,
     pub subscriptions: ArcSwap<Vec<Arc<Subscription>>>,
     /// What each connected member announced on its current connection.
     pub capabilities: watch::Sender<BTreeMap<MemberId, Capabilities>>,

@@ -6,7 +6,7 @@
 //! A stream begins with the opener's [`Hello`] and the acceptor's one-byte [`Welcome`].
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use consensus_core::envelope::Federation;
+use consensus_base::envelope::Federation;
 use futures::io::AsyncWriteExt as _;
 use libp2p::Stream;
 use node_telemetry::trace::TraceId;

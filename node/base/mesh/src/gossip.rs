@@ -8,7 +8,7 @@ use crate::gate::GOSSIP_PROTOCOL;
 use crate::stats::add;
 use crate::{GossipTopic, GossipVerdict, Topic, TopicHandler};
 use bytes::Bytes;
-use consensus_core::membership::PEERS_MAX;
+use consensus_registry::membership::PEERS_MAX;
 use cpi::ids::MemberId;
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use libp2p::gossipsub::{

@@ -10,8 +10,8 @@ use crate::{
     bulk,
 };
 use bytes::Bytes;
+use consensus_base::shared::Shared;
 use consensus_core::capability::Capabilities;
-use consensus_core::internal::Shared;
 use cpi::ids::MemberId;
 use node_telemetry::background::supervise;
 use node_telemetry::trace::TraceId;

@@ -35,8 +35,6 @@ mod gossip;
 mod handle;
 mod handlers;
 mod inbound;
-#[doc(hidden)]
-pub mod internal;
 mod join;
 mod lane;
 mod link;
@@ -50,6 +48,7 @@ mod relays;
 mod roster;
 mod stats;
 mod swarm;
+pub mod testing;
 mod topic;
 mod transport;
 mod tunnel;
@@ -70,6 +69,7 @@ pub use handlers::{
     BulkHandler, FrameHandler, GossipHandler, GossipVerdict, Handlers, JoinHandler, JoinPeer, Late, TopicHandler,
 };
 pub use join::{AskError, ask};
+pub use paths::reachability::{addresses_to_announce, public_host};
 pub use peers::{PeerEvent, PeerView};
 pub use roster::{RosterEntry, peer_name};
 pub use stats::{ClassCounters, MeshStats};

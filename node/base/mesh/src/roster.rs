@@ -1,6 +1,6 @@
 //! The roster: the admitted members according to the registry. The gate consults it for every connection.
 
-use consensus_core::registry::{MemberRecord, Standing};
+use consensus_registry::{MemberRecord, Standing};
 use cpi::ids::{MemberId, RegionName};
 use libp2p::{PeerId, identity};
 use serde::{Deserialize, Serialize};

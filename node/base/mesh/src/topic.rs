@@ -28,9 +28,9 @@ impl Topic {
     /// its envelope.
     pub const fn bytes_max(self) -> usize {
         match self {
-            Self::Registrations => consensus_core::envelope::ENVELOPE_BYTES_MAX,
+            Self::Registrations => consensus_base::envelope::ENVELOPE_BYTES_MAX,
             Self::Digests => (2 << 10) + 256,
-            Self::Votes => consensus_core::registry::motion::VOTE_BYTES_MAX + 256,
+            Self::Votes => consensus_registry::motion::VOTE_BYTES_MAX + 256,
         }
     }
 }

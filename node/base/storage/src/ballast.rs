@@ -6,7 +6,7 @@
 
 use crate::disk::DiskSpace;
 use node_telemetry::background::Ticks;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -5,21 +5,12 @@ pub mod ballast;
 pub mod disk;
 pub mod encrypted;
 pub mod folder;
-#[doc(hidden)]
 pub mod gate;
-#[doc(hidden)]
 pub mod layout;
-#[doc(hidden)]
 pub mod restore;
 mod table;
 pub mod tables;
 
+pub use inventory;
+pub use table::declared::{AnyTable, DeclaredTables, RowCounts, check_all_rows};
 pub use table::{AsKey, DecodeError, Key, Rows, Table};
-
-/// Plumbing between the node's crates. This is no API: any release may change it.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::table::declared::{AnyTable, DeclaredTables, RowCounts, check_all_rows};
-    pub use crate::{gate, layout, restore};
-    pub use inventory;
-}

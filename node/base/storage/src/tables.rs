@@ -46,10 +46,8 @@ tables! {
 
     // node-guests
     /// The runs and machines that the users of other regions have had here.
-    #[doc(hidden)]
     GUEST_RUNS = 0xa2;
     /// The banned users of other regions.
-    #[doc(hidden)]
     GUEST_BANS = 0xa3;
 
     // node-audit
@@ -58,13 +56,10 @@ tables! {
 
     // node-backup
     /// The key of this region's escrow, other members' deposits, and the state of the last restore.
-    #[doc(hidden)]
     ESCROW = 0x93;
     /// Copies of the tasks that have no other custodian, for the escrow.
-    #[doc(hidden)]
     ESCROWED_TASKS = 0x94;
     /// How many version numbers restores have skipped, and how many of those each counter has passed.
-    #[doc(hidden)]
     SKIPPED_VERSIONS = 0x95;
 
     // node-billing
@@ -119,7 +114,6 @@ tables! {
     /// The history of the discounts that this region has granted and received.
     DISCOUNTS = 0xd6;
     /// What each billed run was sold as, and its amounts before a correction.
-    #[doc(hidden)]
     RUN_PRODUCTS = 0xf7;
 
     // node-credit
@@ -154,7 +148,6 @@ tables! {
     /// The pools whose servers with chips take only tasks with chips.
     POOLS_REQUIRING_CHIPS = 0xc7;
     /// The default images and architectures that were set for pools at run time.
-    #[doc(hidden)]
     POOL_SOFTWARE = 0xdb;
     /// The disputes of identifiers that this region raised, and their events.
     IDENTIFIER_DISPUTES = b'U';
@@ -169,7 +162,6 @@ tables! {
     /// Invitations that this member issued, until they expire.
     INVITATIONS = b'i';
     /// How long each member has been away or on probation, as this node has measured.
-    #[doc(hidden)]
     ATTENDANCE = 0x97;
 
     // node-orders
@@ -218,45 +210,34 @@ tables! {
     /// Limits on the volumes of projects and partner regions.
     VOLUME_QUOTAS = 0xf2;
     /// The snapshot schedules of this region's volumes, and their snapshots and moves in progress.
-    #[doc(hidden)]
     VOLUME_SNAPSHOTS = 0xf6;
 
     // node-machines
     /// The machines of this region's projects.
-    #[doc(hidden)]
     MACHINES = 0xc0;
     /// The machines that this region provides.
-    #[doc(hidden)]
     HOSTED_MACHINES = 0xc1;
     /// To whom each pool rents machines, and with which images.
-    #[doc(hidden)]
     POOL_MACHINE_TERMS = 0xc2;
 
     // node-chips
     /// The faults of this region's chips.
-    #[doc(hidden)]
     CHIP_HISTORY = 0xc3;
     /// Whether other regions may resolve each pool's chips.
-    #[doc(hidden)]
     CHIP_PRIVACY = 0xc4;
     /// The chips that each run had in this region.
-    #[doc(hidden)]
     RUN_CHIPS = 0xca;
 
     // node-intake: attributes
     /// The service types, bandwidth, address and network that the operator has stated for each pool.
-    #[doc(hidden)]
     POOL_ATTRIBUTES = 0xc5;
 
     // node-tasks and node-datasets: holdings
     /// The results that users have kept for longer, or deleted.
-    #[doc(hidden)]
     RESULT_MARKS = 0xc8;
     /// The removals of tasks' files from other regions, and the policies that are being applied.
-    #[doc(hidden)]
     TASK_REMOVALS = 0xc9;
     /// The purges of datasets that regions have yet to confirm.
-    #[doc(hidden)]
     DATASET_REMOVALS = 0xcb;
 
     // node-services
@@ -305,7 +286,6 @@ tables! {
     /// Plain machines that have joined this region's pools.
     WORKERS = b'~';
     /// By what each worker is known from copies of its folder.
-    #[doc(hidden)]
     WORKER_LINEAGES = 0xaa;
     /// The chips of each host, and its parts that are quarantined or excluded.
     HOSTS = 0xa8;
@@ -314,7 +294,6 @@ tables! {
     /// The terms on which pools sell spot capacity.
     POOL_SPOT_TERMS = 0xf8;
     /// The terms on which pools are booked, if they are not the region's.
-    #[doc(hidden)]
     POOL_BOOKING_TERMS = 0xfa;
     /// Pools' hourly prices and carbon intensity.
     POOL_SERIES = 0xf9;
@@ -333,10 +312,8 @@ tables! {
     /// Regions that had a task, by the attempt that they ran.
     TASK_STAYS = b'Y';
     /// Projects' policies, the restrictions of volumes, and the tasks whose restrictions were lifted.
-    #[doc(hidden)]
     PLACES = 0x9c;
     /// What arrays and waiting tasks have inherited, and the reads and deletions that have yet to be passed on.
-    #[doc(hidden)]
     PLACE_NOTES = 0x9d;
     /// Copies of the logs of active and lost runs.
     LOG_COPIES = b'=';
@@ -375,17 +352,14 @@ tables! {
     /// Where the files of tasks are copied, and how long they are kept.
     TASK_COPIES = 0xb9;
     /// The Git commit of each task, and the numbers of its `metrics.json`.
-    #[doc(hidden)]
     TASK_NOTES = 0xbe;
     /// When each artifact was last downloaded.
     ARTIFACT_DOWNLOADS = 0xba;
     /// Arrays, and tasks that wait for other tasks.
     DEFERRED_TASKS = b'+';
     /// The kind and the quote with which each of those was admitted.
-    #[doc(hidden)]
     DEFERRED_ADMISSIONS = 0xdd;
     /// The environments that this origin's projects have built or are building.
-    #[doc(hidden)]
     ENVIRONMENTS = 0xdc;
     /// Peers' copies of tasks that a restore has yet to merge.
     RECOVERED_TASKS = 0x90;
@@ -398,7 +372,6 @@ tables! {
     /// The offers, acceptances and outcomes of bound runs, as their providers signed them.
     SIGNED_STATEMENTS = 0x81;
     /// The key of this region's pseudonyms, and the user behind each.
-    #[doc(hidden)]
     PSEUDONYMS = 0xa1;
     /// Limits and weights of projects and partner regions.
     QUOTAS = b'Q';

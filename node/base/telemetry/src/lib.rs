@@ -1,7 +1,6 @@
 //! Prometheus metrics, W3C trace ids and supervised background tasks.
 
 pub mod background;
-#[doc(hidden)]
-pub mod internal;
 pub mod metrics;
+pub mod spawn;
 pub mod trace;

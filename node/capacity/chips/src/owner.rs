@@ -15,7 +15,7 @@ use node_mesh::Endpoint;
 use node_registry::chips::parent_keys;
 use node_storage::{Table, tables};
 use node_supply::hosts::{HostChip, HostPlace, host_address};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 

@@ -3,8 +3,8 @@
 use crate::failed;
 use crate::names::{self, GuestKey};
 use crate::trace::{GUEST_RUNS, Trace};
+use consensus_base::time::Timestamp;
 use consensus_core::admission::Guest;
-use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use node_api::guests::{BanView, NewBan};
@@ -13,7 +13,7 @@ use node_api::time::{now, rfc3339};
 use node_membership::known::KnownMembers;
 use node_storage::{Table, tables};
 use node_tasks::negotiation::NegotiationHandle;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,13 +1,13 @@
 //! Forgets old runs at their provider, and idle users' pseudonyms at their origin.
 
 use crate::{Guests, failed};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::time::now;
 use node_storage::gate::{self, Action};
 use node_telemetry::background;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;

@@ -9,8 +9,6 @@
 //! [`Trace`] records what each guest ran. [`Guests`] stores the bans and passes them to the negotiator, which refuses
 //! tasks and bookings, and evicts runs. Machines and streams ask it before they serve a guest. Both sides forget after
 //! `guests.retention_days`.
-//!
-//! This crate is plumbing for the node's program, and no API.
 
 #![doc(hidden)]
 

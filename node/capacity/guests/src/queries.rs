@@ -3,8 +3,8 @@
 use crate::names::{self, GuestKey};
 use crate::trace::{GUEST_RUNS, NO_FENCE, RunKey, TracedRun};
 use crate::{Ban, Guests, failed};
+use consensus_base::time::Timestamp;
 use consensus_core::admission::Guest;
-use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use node_api::guests::{GuestRunView, PseudonymView, ResolvedPseudonym};
 use node_api::page::{Page, PageRequest};

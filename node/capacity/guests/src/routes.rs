@@ -2,7 +2,7 @@
 
 use crate::queries::RunFilter;
 use crate::{Guests, names};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::TaskId;
 use node_api::guests::{GuestRunView, NewBan, PseudonymView, ResolvedPseudonym};
 use node_api::page::{Page, PageRequest};
@@ -10,7 +10,7 @@ use node_api::problem::{ApiError, Code};
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::Deserialize;
 use std::sync::Arc;
 use utoipa::IntoParams;

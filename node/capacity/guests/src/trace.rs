@@ -5,10 +5,10 @@
 
 use crate::names::GuestKey;
 use adapter_contract::sync::lock;
+use consensus_base::time::Timestamp;
 use consensus_core::admission::{Guest, RunKind};
 use consensus_core::extension::{Extensions, tags};
 use consensus_core::negotiation::{Attempt, LeasePhase, LeaseRecord, Record, Restored, Row, RowExtensions, RunNotice};
-use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use node_api::guests::GuestWork;

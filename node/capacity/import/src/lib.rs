@@ -67,7 +67,6 @@ impl Problem {
 
 /// The settings of a pool. Each is `None` if no row of the pool states it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the fields are those of a pool's definition")]
 pub struct Settings {
     pub backend: Option<String>,
     pub partner: Option<String>,
@@ -81,7 +80,6 @@ pub struct Settings {
 }
 
 /// What a pool's rows state for its identifiers, as written. Each is `None` if no row states it.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Attributes {
     /// A list of service types.
@@ -118,7 +116,6 @@ pub struct Import {
 
 /// The content of a file, with what a node needs to check it against earlier imports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Reading {
     /// The content.
     pub import: Import,
@@ -127,7 +124,6 @@ pub struct Reading {
     /// The headers that were ignored because they are unknown.
     pub unknown_headers: Vec<String>,
     /// The attributes of each pool.
-    #[doc(hidden)]
     pub attributes: BTreeMap<String, Attributes>,
 }
 

@@ -11,7 +11,6 @@ const RULES_MAX: usize = 100;
 
 /// How to read a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Options {
     /// The sheet of a workbook in which several have a header row.
     pub sheet: Option<String>,

@@ -9,7 +9,6 @@ use utoipa::ToSchema;
 
 /// The sums of the imported pools.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ImportTotals {
     /// The number of servers.
     pub servers: u64,
@@ -27,7 +26,6 @@ pub struct ImportTotals {
 
 /// The imported chips of one model and price.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ImportedChips {
     /// The model's code.
     pub model: String,

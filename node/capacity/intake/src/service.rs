@@ -1,16 +1,16 @@
 //! The service: one change at a time, applied to the backends, stored, and then announced.
 
 use crate::state::{RestoreError, State, today};
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use consensus_core::negotiation::LeasePhase;
 use consensus_store::{RecordBatch, Records};
 use node_alerts::Alerts;
 use node_api::problem::{ApiError, Code};
-use node_dependencies::internal::Dependencies;
+use node_dependencies::Dependencies;
 use node_registry::dictionary::DictionaryService;
 use node_supply::plugins::Plugins;
 use node_tasks::negotiation::NegotiationHandle;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use node_api::access::DEFAULT_PROJECT;
 use node_api::backups::RESTORED_PROJECT;
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Kind, Object, Source};
+use node_dependencies::{Kind, Object, Source};
 
 #[async_trait]
 impl Source for Access {

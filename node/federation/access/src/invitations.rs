@@ -10,7 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use node_api::access::{InvitedUser, NewGrant, NewProjectInvitation, Permission, ProjectInvitation, Rights};
 use node_api::auth::OPERATOR;
 use node_api::problem::{ApiError, Code};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_http::audited;
 use node_http::caller::Caller;
 use serde::{Deserialize, Serialize};
@@ -130,7 +130,6 @@ impl Access {
     }
 
     /// Creates an invitation. Returns its code and its view.
-    #[doc(hidden)] // for the fuzz targets
     pub async fn invite(
         &self,
         caller: &Caller,
@@ -172,7 +171,6 @@ impl Access {
         .await
     }
 
-    #[doc(hidden)] // for the fuzz targets
     pub async fn revoke_invitation(&self, caller: &Caller, id: &str) -> Result<(), ApiError> {
         self.change(caller, |directory| {
             let invitation = directory.invitations.get(id).ok_or_else(|| missing("invitation", id))?;
@@ -185,7 +183,6 @@ impl Access {
         .await
     }
 
-    #[doc(hidden)] // for the fuzz targets
     pub fn inspect_invitation(&self, code: &str) -> Result<ProjectInvitation, ApiError> {
         let (id, invitation) = self.read().invitation(code)?;
         Ok(self.invitation_view(&id, &invitation))

@@ -26,6 +26,5 @@ mod tokens;
 mod users;
 
 pub use service::{Access, OpenError};
-#[doc(hidden)] // for the fuzz targets
 pub use sso::fuzzing;
 pub use sso::{Sso, SsoError};

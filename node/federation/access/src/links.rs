@@ -9,7 +9,7 @@ use crate::sessions::Started;
 use jiff::{SignedDuration, Timestamp};
 use node_api::auth::{ApiKey, OPERATOR};
 use node_api::problem::{ApiError, Code};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_http::audited;
 use node_http::caller::Caller;
 use serde::{Deserialize, Serialize};

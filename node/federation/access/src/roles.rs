@@ -5,7 +5,7 @@ use crate::service::{Access, check_holds, check_name, check_text, exists, invali
 use node_api::access::Permission::{self, *};
 use node_api::access::{NewRole, Permissions, Rights, RoleChange, RoleView};
 use node_api::problem::{ApiError, Code};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_http::caller::Caller;
 
 const BUILT_IN: &[(&str, &str, &[Permission])] = &[

@@ -4,12 +4,12 @@ use crate::directory::{Change, Directory, Project};
 use crate::invitations::Invitation;
 use crate::links::Links;
 use crate::password::Hasher;
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use consensus_store::{RecordBatch, Records, StoreError};
 use jiff::Timestamp;
 use node_api::access::{DEFAULT_PROJECT, Rights};
 use node_api::problem::{ApiError, Code, FieldError};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_http::authenticate::Authority;
 use node_http::caller::Caller;
 use node_storage::{Table, tables};
@@ -74,13 +74,11 @@ impl Access {
     }
 
     /// The number of projects, with the default one.
-    #[doc(hidden)]
     pub fn project_count(&self) -> usize {
         self.read().projects.values().filter(|project| !project.removed).count()
     }
 
     /// The number of users.
-    #[doc(hidden)]
     pub fn user_count(&self) -> usize {
         self.read().users.len()
     }

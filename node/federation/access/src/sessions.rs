@@ -62,7 +62,6 @@ impl Directory {
 
 impl Access {
     /// Sets how long logins last, and shortens those that began under higher limits. Call it before serving requests.
-    #[doc(hidden)]
     pub async fn limit_sessions(&self, limits: &SessionsSection) -> Result<(), ApiError> {
         self.write().sessions = limits.clone();
 

@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use node_api::access::{IssuedToken, NewToken, Permission, Rights, TOKEN_PREFIX, TokenView, token_id};
 use node_api::auth::OPERATOR;
 use node_api::problem::{ApiError, Code};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_http::audited;
 use node_http::caller::{Caller, Credential};
 use node_storage::gate::{self, Action};

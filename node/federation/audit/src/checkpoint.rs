@@ -4,7 +4,7 @@ use data_encoding::HEXLOWER;
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use jiff::Timestamp;
 use node_api::audit::AuditCheckpoint;
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_http::audit::CHECKPOINT_FILE;
 use node_http::audit::chain::Head;
 use node_http::audit::reader::if_found;

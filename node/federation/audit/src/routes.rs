@@ -11,7 +11,7 @@ use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::Deserialize;
 use std::io::{self, BufWriter};
 use std::net::IpAddr;

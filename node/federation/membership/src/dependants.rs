@@ -3,7 +3,7 @@
 use crate::known::KnownMembers;
 use async_trait::async_trait;
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Kind, Object, Source};
+use node_dependencies::{Kind, Object, Source};
 
 #[async_trait]
 impl Source for KnownMembers {

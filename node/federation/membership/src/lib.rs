@@ -17,12 +17,8 @@ pub mod routes;
 pub mod service;
 pub mod witness;
 
-/// Plumbing between the node's crates. This is no API: any release may change it.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::epochs::superseded::check_not_superseded;
-    pub use crate::governance::{Governance, GovernanceParts, router as governance_router};
-    pub use crate::join::initial_policy::{InitialRules, apply_initial_rules, request_rules};
-    pub use crate::recovery::canvass::{CanvassError, follow_recoveries, recover_with_members};
-    pub use crate::recovery::consent::ConsentHandler;
-}
+pub use epochs::superseded::check_not_superseded;
+pub use governance::{Governance, GovernanceParts, router as governance_router};
+pub use join::initial_policy::{InitialRules, apply_initial_rules, request_rules};
+pub use recovery::canvass::{CanvassError, follow_recoveries, recover_with_members};
+pub use recovery::consent::ConsentHandler;

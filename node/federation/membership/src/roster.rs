@@ -7,13 +7,13 @@
 
 use crate::join::{Membership, MembershipError};
 use crate::proposals::MemberStatuses;
-use consensus_core::registry::{MemberRecord, Standing};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use consensus_raft::RegistryHandle;
+use consensus_registry::{MemberRecord, Standing};
 use cpi::ids::MemberId;
 use node_mesh::{MeshHandle, RosterEntry};
 use node_telemetry::background;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -142,7 +142,7 @@ fn split(members: &[MemberRecord], now: Timestamp) -> (Vec<RosterEntry>, Vec<[u8
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::registry::KeySpan;
+    use consensus_registry::KeySpan;
     use cpi::resource::RegionPlace;
 
     #[test]

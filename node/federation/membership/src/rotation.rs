@@ -11,10 +11,10 @@
 //! The vault and the artifact store have their own keys, which do not change.
 
 use bytes::Bytes;
-use consensus_core::registry::command::{GOVERNANCE_FROM, NewKey};
-use consensus_core::registry::internal::Command;
-use consensus_core::registry::{MemberRecord, Standing};
 use consensus_raft::RegistryHandle;
+use consensus_registry::command::{GOVERNANCE_FROM, NewKey};
+use consensus_registry::internal::Command;
+use consensus_registry::{MemberRecord, Standing};
 use cpi::ids::MemberId;
 use data_encoding::HEXLOWER;
 use ed25519_dalek::Signer as _;

@@ -5,14 +5,12 @@ use crate::join::{AdmissionRegistry, Approvals, InviteError, PendingJoin};
 use crate::location;
 use crate::proposals::{ProposalDriver, ProposalError, ProposalOutcome};
 use async_trait::async_trait;
-use consensus_core::membership::OpenProposal;
-use consensus_core::registry::command::{ENTERPRISES_FROM, GOVERNANCE_FROM};
-use consensus_core::registry::motion::{MOTION_ENTERPRISES_MAX, REASON_CHARS_MAX};
-use consensus_core::registry::{
-    CodeHolders, FederationPolicy, MemberRecord, Proposal, RegistryReader, Response, Standing,
-};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use consensus_raft::{RegistryHandle, RegistryStatus, Role};
+use consensus_registry::command::{ENTERPRISES_FROM, GOVERNANCE_FROM};
+use consensus_registry::membership::OpenProposal;
+use consensus_registry::motion::{MOTION_ENTERPRISES_MAX, REASON_CHARS_MAX};
+use consensus_registry::{CodeHolders, FederationPolicy, MemberRecord, Proposal, RegistryReader, Response, Standing};
 use cpi::identifier::check_enterprise;
 use cpi::ids::{ContentDigest, MemberId, RegionName};
 use cpi::resource::RegionPlace;
@@ -21,7 +19,7 @@ use node_api::members::{
     MotionView, PolicyMotionView, PolicyRequest, PolicyView, RecoveryView,
 };
 use node_api::problem::{ApiError, Code};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_http::ports::MemberPort;
 use node_mesh::{MeshHandle, PeerView};
 use std::collections::{BTreeMap, BTreeSet};
@@ -503,7 +501,7 @@ impl MemberPort for MemberService {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::registry::KeySpan;
+    use consensus_registry::KeySpan;
 
     #[test]
     fn only_a_version_is_taken_from_a_peers_agent_string() {

@@ -5,10 +5,10 @@
 //! previous one is slow. Each caller gets the outcome of its own change.
 
 use crate::interface::{Outcome, RegistryError};
-use consensus_core::registry::command::REGISTRATIONS_MAX;
-use consensus_core::registry::internal::Command;
-use consensus_core::registry::{IdentifierChange, Response};
 use consensus_raft::Gather;
+use consensus_registry::command::REGISTRATIONS_MAX;
+use consensus_registry::internal::Command;
+use consensus_registry::{IdentifierChange, Response};
 use std::future::Future;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -149,7 +149,7 @@ fn send_outcomes(outcome: Result<Outcome, RegistryError>, replies: Vec<ReplySend
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::registry::{ChangeOutcome, ItemOutcome, Registration};
+    use consensus_registry::{ChangeOutcome, ItemOutcome, Registration};
     use cpi::ids::StableKey;
     use std::sync::{Arc, Mutex};
     use tokio::sync::Semaphore;

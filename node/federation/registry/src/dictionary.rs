@@ -13,11 +13,8 @@ mod plausibility;
 mod tests;
 mod views;
 
-#[doc(hidden)]
 pub use editor::DictionaryEditor;
-#[doc(hidden)]
 pub use history::ReleaseHistory;
-#[doc(hidden)]
 pub use {plan::cautions, views::change_views};
 
 pub(crate) use editor::ReleaseOutcome;
@@ -25,15 +22,14 @@ pub(crate) use fields::load_release;
 
 use crate::interface::{Outcome, Registry, RegistryError};
 use arc_swap::ArcSwap;
-use consensus_core::registry::command::RELEASE_CHUNK_BYTES_MAX;
-use consensus_core::registry::internal::Command;
-use consensus_core::registry::{Refusal, RegistryReader, Response};
+use consensus_registry::command::RELEASE_CHUNK_BYTES_MAX;
+use consensus_registry::internal::Command;
+use consensus_registry::{Refusal, RegistryReader, Response};
 use cpi::dictionary::{Dictionary, LoadDictionaryError};
 use cpi::ids::ContentDigest;
 use node_api::identifiers::ReleaseView;
 use node_api::problem::{ApiError, Code};
-use node_api::time::internal::timestamp;
-use node_api::time::rfc3339;
+use node_api::time::{rfc3339, timestamp};
 use std::sync::Arc;
 use tokio::sync::watch;
 

@@ -4,8 +4,8 @@
 
 use crate::refused::RefusedClaim;
 use async_trait::async_trait;
-use consensus_core::registry::pending::PendingView;
-use consensus_core::registry::{Command, RegistryReader, Response, internal};
+use consensus_registry::pending::PendingView;
+use consensus_registry::{Command, RegistryReader, Response, internal};
 use cpi::ids::{MemberId, StableKey};
 use node_api::identifiers::{FreshnessView, RegistryStatusView};
 use std::path::PathBuf;
@@ -62,8 +62,7 @@ pub trait Registry: Send + Sync {
     async fn catch_up(&self) -> Result<(), RegistryError>;
     /// Signs a command as this node and sends it to the leader.
     async fn submit(&self, command: Command) -> Result<Outcome, RegistryError>;
-    /// Like [`Self::submit`], for every command that the product has. No API.
-    #[doc(hidden)]
+    /// Like [`Self::submit`], for every command that the product has.
     async fn submit_command(&self, command: internal::Command) -> Result<Outcome, RegistryError> {
         match command.into_released() {
             Some(command) => self.submit(command).await,

@@ -2,7 +2,6 @@
 //! registrations that wait for a quorum, and serves identifiers and the dictionary over HTTP.
 
 mod batches;
-#[doc(hidden)]
 pub mod chips;
 pub mod client;
 pub mod dictionary;

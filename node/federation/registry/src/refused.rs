@@ -1,8 +1,8 @@
 //! Stores changes that were acknowledged as pending and later refused, so that the submitter can look up the reason.
 
-use consensus_core::registry::pending::{Change, Claim};
-use consensus_core::registry::{Refusal, RegistryReader};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
+use consensus_registry::pending::{Change, Claim};
+use consensus_registry::{Refusal, RegistryReader};
 use consensus_store::{RecordBatch, Records};
 use cpi::ids::StableKey;
 use node_storage::{Table, tables};
@@ -89,7 +89,7 @@ node_storage::stored_tables!(binary: REFUSED);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::registry::kv::MemoryKv;
+    use consensus_registry::kv::MemoryKv;
     use std::sync::Arc;
 
     fn claim(n: u8) -> (Claim, Refusal) {

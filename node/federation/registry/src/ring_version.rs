@@ -2,12 +2,12 @@
 //! support it. After that, a node with an older release stops at the first entry it does not understand.
 
 use crate::interface::{Outcome, Registry, RegistryError};
-use consensus_core::registry::command::GOVERNANCE_FROM;
-use consensus_core::registry::governance::{Action, ELECTORATE_FROM};
-use consensus_core::registry::internal::Command;
-use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{RegistryReader, Response};
 use consensus_raft::{RegistryHandle, Role};
+use consensus_registry::command::GOVERNANCE_FROM;
+use consensus_registry::governance::{Action, ELECTORATE_FROM};
+use consensus_registry::internal::Command;
+use consensus_registry::propose_error::ProposeError;
+use consensus_registry::{RegistryReader, Response};
 use node_api::problem::{ApiError, Code};
 use node_identity::Signer;
 use std::sync::Arc;
@@ -75,7 +75,6 @@ pub async fn raise(handle: RegistryHandle, registry: Arc<dyn Registry>, stop: Ca
 
 /// Submits the commands of ring version 8. Unlike a registration, none is kept for later if there is no quorum: a vote
 /// that arrives days after its sender saw it fail would surprise.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct Governor {
     handle: RegistryHandle,

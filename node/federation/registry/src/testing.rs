@@ -1,11 +1,11 @@
 //! A test fixture for features that need a real registry: a federation of one member, on loopback.
 
 use crate::transport::MeshTransport;
-use consensus_core::envelope::Federation;
-use consensus_core::registry::Genesis;
-use consensus_core::registry::genesis::FOUNDER_RAFT_ID;
-use consensus_core::time::Timestamp;
+use consensus_base::envelope::Federation;
+use consensus_base::time::Timestamp;
 use consensus_raft::{RegistryHandle, RegistryOptions};
+use consensus_registry::Genesis;
+use consensus_registry::genesis::FOUNDER_RAFT_ID;
 use consensus_store::Records;
 use cpi::ids::MemberId;
 use cpi::resource::RegionPlace;

@@ -3,7 +3,7 @@
 use crate::exit::{CliError, Exit};
 use crate::{Context, region, spot, worker};
 use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
-use node_commands::internal::Draining;
+use node_commands::Draining;
 
 /// The subcommands `C`, with `--deadline` added to their `drain`.
 // Not a re-export: only the crate that defines this type can give it a `run` for workers, which need the sandbox.

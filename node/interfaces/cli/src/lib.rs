@@ -1,17 +1,12 @@
 //! All of the CLI's subcommands: those of `node-commands`, and those that need the sandbox or the plugin host.
 
-#![allow(missing_docs, reason = "clap takes the help of a flattened field from its type, so those fields have none")]
-
 pub mod adapter;
 pub mod drain;
 pub mod host;
 pub mod worker;
 
-#[doc(hidden)]
 pub use node_commands::clock;
-#[doc(hidden)]
 pub use node_commands::guest;
-#[doc(hidden)]
 pub use node_commands::proposal;
 pub use node_commands::{
     CliError, Client, Column, Context, Exit, Extra, Format, Global, Kind, ListArgs, Output, Reply, StreamEvent, Target,

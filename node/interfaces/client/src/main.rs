@@ -2,9 +2,8 @@
 
 use adapter_files::chunks::Chunker;
 use clap::{CommandFactory as _, Parser, Subcommand};
-use node_commands::internal::{Draining, WithRemovals};
 use node_commands::program::{self, UserVerb};
-use node_commands::{CliError, Context, Exit, Global, block_on};
+use node_commands::{CliError, Context, Draining, Exit, Global, WithRemovals, block_on};
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 

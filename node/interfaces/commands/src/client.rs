@@ -3,8 +3,6 @@
 
 mod takeover;
 
-pub(crate) use crate::internal::EmptyBody;
-
 use crate::exit::CliError;
 use crate::find::Target;
 use crate::https_proxy::ForwardProxy;
@@ -30,6 +28,10 @@ use takeover::{Nodes, Unanswered};
 use zeroize::Zeroizing;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The body of a request that takes no parameters: `{}`.
+#[derive(serde::Serialize)]
+pub struct EmptyBody {}
+
 /// A node closes a connection that is idle for 15 s. A client that is busy hashing files may not have noticed that.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -1,7 +1,7 @@
 //! `clock`: shows whether the node believes its clock, and confirms it.
 
+use crate::client::EmptyBody;
 use crate::exit::{CliError, Exit};
-use crate::internal::EmptyBody;
 use crate::output::{Column, Kind, column};
 use crate::{Context, confirm};
 use clap::Subcommand;

@@ -69,7 +69,6 @@ pub enum DictCommand {
 }
 
 /// The `dict` subcommands, with those that the released [`DictCommand`] cannot gain.
-#[doc(hidden)]
 #[derive(Debug, Subcommand)]
 pub enum DictVerb {
     #[command(flatten)]

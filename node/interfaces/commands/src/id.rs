@@ -463,7 +463,7 @@ async fn register_all(context: &Context, file: &str) -> Result<Exit, CliError> {
     }
     let client = context.client()?;
     let mut all = Vec::with_capacity(lines.len());
-    for cpis in lines.chunks(consensus_core::registry::command::REGISTRATIONS_MAX) {
+    for cpis in lines.chunks(consensus_registry::command::REGISTRATIONS_MAX) {
         let request = IdentifierTexts { cpis: cpis.iter().map(|cpi| (*cpi).to_owned()).collect() };
         let answer = client.post_as::<BatchResponse>("/v1/identifiers:register", &request).await?;
         all.extend(answer.results.iter().zip(request.cpis).map(|(row, cpi)| BatchRow { cpi, ..row.clone() }));

@@ -6,7 +6,6 @@ mod proxy;
 mod service;
 
 #[cfg(target_os = "linux")]
-#[doc(hidden)]
 pub use proxy::ProxyEnvironment;
 #[cfg(target_os = "linux")]
 pub(crate) use service::service_url;

@@ -6,18 +6,15 @@
 //!
 //! For other systems than Linux, the commands that operate a node are left out. `system` has what else differs.
 
-#![allow(missing_docs, reason = "clap takes the help of a flattened field from its type, so those fields have none")]
-
 pub mod access;
 mod active_dictionary;
 #[cfg(target_os = "linux")]
-mod adapter;
+pub mod adapter;
 pub mod alert;
 pub mod audit;
 pub mod billing;
 mod chip;
 pub mod client;
-#[doc(hidden)]
 pub mod clock;
 #[cfg(target_os = "linux")]
 pub mod config;
@@ -34,14 +31,11 @@ pub mod enter;
 pub mod exit;
 pub mod find;
 pub mod gpus;
-#[doc(hidden)]
 pub mod guest;
 pub mod help;
 mod https_proxy;
 pub mod id;
 pub mod installed;
-#[doc(hidden)]
-pub mod internal;
 #[cfg(target_os = "linux")]
 pub mod machine;
 mod machines;
@@ -61,7 +55,6 @@ pub mod portal;
 pub mod prices;
 pub mod program;
 pub mod project_secret;
-#[doc(hidden)]
 pub mod proposal;
 pub mod quota;
 mod rate_limit;
@@ -79,13 +72,12 @@ pub mod service;
 mod service_address;
 pub mod service_key;
 pub mod signin;
-#[doc(hidden)]
 pub mod spending;
 pub mod spot;
 mod spreadsheet;
 pub mod standby;
 #[cfg(target_os = "linux")]
-mod storage;
+pub mod storage;
 mod system;
 pub mod task;
 pub mod terminal;
@@ -98,15 +90,18 @@ pub mod vault;
 pub mod volume;
 pub mod webhook;
 #[cfg(target_os = "linux")]
-mod worker;
+pub mod worker;
 pub mod workspace;
 
 pub use client::{Client, Extra, StreamEvent, encode};
+pub use drain::Draining;
 pub use exit::{CliError, Exit};
 pub use find::{Target, Wanted, find};
-#[doc(hidden)] // for the fuzz targets
 pub use machines::keys::parse_ssh_keys;
+pub use member::reachability::warn_if_unreachable;
 pub use output::{Column, Format, Kind, Output};
+pub use region_address::{Address, Host};
+pub use removal::{Removal, WithRemovals};
 pub use reply::Reply;
 
 use clap::Args;
@@ -235,7 +230,6 @@ impl Context {
     }
 
     /// The value of `--data-dir`.
-    #[doc(hidden)]
     pub fn selected_data_dir(&self) -> Option<&Path> {
         self.wanted.data_dir.as_deref()
     }
@@ -320,7 +314,6 @@ pub struct ListArgs {
 
 impl ListArgs {
     /// Whether to fetch all pages.
-    #[doc(hidden)]
     pub fn all(&self) -> bool {
         self.all
     }

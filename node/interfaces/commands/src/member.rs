@@ -185,7 +185,6 @@ pub enum MemberCommand {
 }
 
 /// The `member` subcommands, with those that the released [`MemberCommand`] cannot gain.
-#[doc(hidden)]
 #[derive(Debug, Subcommand)]
 pub enum MemberVerb {
     #[command(flatten)]

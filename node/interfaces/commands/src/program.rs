@@ -13,21 +13,17 @@ const PLAN_ERROR: u8 = 255;
 
 /// The top-level commands of people who use a region rather than operate it.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub enum UserVerb {
     /// Runs a command as a task, with the current folder, and follows it.
     Run(Box<task::command::CommandArgs>),
     /// Follows a task that was submitted earlier, and fetches its outputs as `run` does.
-    #[doc(hidden)]
     Attach(task::attach::AttachArgs),
     /// Shows what this month's money was spent on, or what one task, service, workspace or machine has cost.
-    #[doc(hidden)]
     Cost(crate::cost::CostArgs),
     /// Lists the accelerators on offer: model, memory, free, start, price.
     Gpus(crate::gpus::GpusArgs),
     /// Single chips and their identifiers: list, history, hide, publish.
-    #[doc(hidden)]
     Chip(crate::chip::ChipArgs),
     #[command(flatten)]
     Shortcut(task::shortcuts::Shortcut),
@@ -69,14 +65,12 @@ pub enum UserVerb {
     #[command(subcommand)]
     Secret(crate::project_secret::SecretCommand),
     /// Folders that keep their files from one task to the next: create, list, get, resize, snapshot, move, delete, quota.
-    #[doc(hidden)]
     #[command(subcommand, name = "volume")]
     VolumeVerb(crate::volume::VolumeVerb),
     /// A `volume` command that a program has built.
     #[command(skip)]
     Volume(crate::volume::VolumeCommand),
     /// Virtual machines and bare servers in any region: create, list, status, start, stop, resize, delete.
-    #[doc(hidden)]
     #[command(subcommand)]
     Machine(crate::machines::MachineCommand),
     /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.
@@ -101,7 +95,6 @@ pub enum UserVerb {
     #[command(subcommand)]
     Budget(crate::billing::budget::BudgetCommand),
     /// A second person's approval of large sums: require, waive, thresholds, list, approve, reject.
-    #[doc(hidden)]
     #[command(subcommand)]
     Approval(crate::spending::approval::ApprovalCommand),
     /// Prepaid balances and credit limits of buyers and projects: list, limit, add.

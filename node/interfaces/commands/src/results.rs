@@ -37,11 +37,9 @@ const DELETED: &[Column] = &[
 
 /// The `result` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum ResultCommand {
     /// Lists the tasks and arrays that store the most at this node.
     #[command(after_help = "Example:\n  causeway result list --limit 10")]
-    #[non_exhaustive]
     List {
         /// The number of tasks, at most 1000. Default 50.
         #[arg(long, value_name = "N")]
@@ -54,14 +52,12 @@ pub enum ResultCommand {
     Delete(DeleteArgs),
     /// Shows which regions store a task's outputs and checkpoint, what was copied, and when they expire.
     #[command(after_help = "Example:\n  causeway result show train")]
-    #[non_exhaustive]
     Show {
         /// The task's id, short id or name.
         task: String,
     },
     /// Keeps the files of an ended task or array for longer.
     #[command(after_help = "Example:\n  causeway result keep train --for 90d")]
-    #[non_exhaustive]
     Keep {
         /// The task's id, short id or name.
         task: String,

@@ -75,7 +75,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The `service` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum ServiceCommand {
     /// Creates or updates a service from a task document with a `service` block.
     #[command(visible_alias = "apply")]
@@ -141,7 +140,6 @@ pub enum ServiceCommand {
     /// Shows a service's requests and tokens by day and key.
     Usage(service_key::UsageArgs),
     /// Replaces all replicas by a rolling update, with the current secrets and image.
-    #[non_exhaustive]
     Restart {
         /// The service's name.
         name: String,

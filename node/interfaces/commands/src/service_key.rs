@@ -32,7 +32,6 @@ pub(crate) const USAGE_COLUMNS: &[Column] = &[
 
 /// The `service key` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum KeyCommand {
     /// Creates a key that does not expire. The command line's `create` is [`Self::CreateWith`].
     #[command(skip)]

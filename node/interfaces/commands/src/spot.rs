@@ -90,7 +90,6 @@ impl SpotArgs {
 
 /// All `pool` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum PoolVerb {
     /// The other verbs.
     #[command(flatten)]
@@ -111,7 +110,6 @@ pub enum PoolVerb {
     #[command(after_help = "Example:\n  causeway pool elastic gpus --from cloud/h800 --max 16 --idle 15m")]
     Elastic(Box<crate::pool_elastic::ElasticArgs>),
     /// Shows or sets how a pool rents machines: to whom, with which images, and what stopped ones cost.
-    #[doc(hidden)]
     #[command(after_help = "Examples:\n  causeway pool machines cloud\n  \
         causeway pool machines cloud --guests yes --image ubuntu=ubuntu-24.04-cuda --default-image ubuntu")]
     Machines(Box<crate::machines::terms::TermsArgs>),

@@ -25,7 +25,6 @@ const COLUMNS: &[Column] = &[
 
 /// The `standby` subcommands that call a running node.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum StandbyCommand {
     /// Prints a token with which one machine becomes the standby. It then receives all of the region's data and keys.
     Invite {

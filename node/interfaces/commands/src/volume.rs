@@ -62,7 +62,6 @@ fn size(text: &str) -> Result<u64, String> {
 }
 
 /// All `volume` subcommands.
-#[doc(hidden)]
 #[derive(Debug, Subcommand)]
 pub enum VolumeVerb {
     #[command(flatten)]

@@ -7,7 +7,6 @@ use clap::Subcommand;
 
 /// The `webhook` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum WebhookCommand {
     /// Sends a message now, and reports the receiver's error if it refuses.
     #[command(after_help = "Examples:\n  causeway webhook test alerts\n  causeway webhook test TEAM_CHAT")]

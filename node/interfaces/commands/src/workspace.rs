@@ -51,7 +51,6 @@ struct JupyterServer {
 
 /// The `workspace` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum WorkspaceCommand {
     /// Creates a workspace and its home volume, and starts it. Enter it with `causeway ssh NAME` or `exec`.
     Create(Box<CreateArgs>),

@@ -14,7 +14,7 @@ static MANUAL: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/manual.rs"
 
 /// The media type and content of a file of the manual. Markdown is plain text, which the portal renders.
 pub(crate) fn manual(path: &str) -> Option<(&'static str, &'static [u8])> {
-    let files = crate::internal::stamp().map_or(MANUAL, |stamp| stamp.manual);
+    let files = crate::stamp::stamp().map_or(MANUAL, |stamp| stamp.manual);
     let (_, content) = files.iter().find(|(name, _)| *name == path)?;
     Some((if path.ends_with(".png") { "image/png" } else { "text/plain; charset=utf-8" }, *content))
 }

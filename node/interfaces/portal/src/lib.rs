@@ -5,7 +5,6 @@
 //! credentials, and count towards neither rate limits nor the audit log. The application itself uses only `/v1`.
 
 mod files;
-#[doc(hidden)]
-pub mod internal;
 mod moved;
 pub mod routes;
+pub mod stamp;

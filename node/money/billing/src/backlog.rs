@@ -4,9 +4,9 @@
 
 use crate::inbox::{Inbox, now};
 use crate::store::NodeStore;
+use consensus_base::time::Timestamp;
 use consensus_billing::charging::Fact;
 use consensus_billing::{Billing, Observation};
-use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records, StoreError};
 use node_storage::{Table, tables};
 use node_telemetry::background::Ticks;

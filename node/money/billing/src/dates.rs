@@ -1,10 +1,10 @@
 //! The day on which a ledger entry is booked.
 
+use consensus_base::time::Timestamp;
 use consensus_billing::ledger::{Entry, Source};
 use consensus_billing::period::Calendar;
 use consensus_billing::run::Side;
 use consensus_billing::store::{self, ReadError, Store};
-use consensus_core::time::Timestamp;
 use jiff::civil::Date;
 
 /// The most by which two time zones differ.

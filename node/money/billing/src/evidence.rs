@@ -1,10 +1,11 @@
 //! What billing contributes to credit scores: disputed receipts and statements, and overdue invoices.
 
 use crate::inbox::now;
+use consensus_base::codec;
+use consensus_base::codec::{CodecError, FRAME_BYTES_MAX};
+use consensus_base::time::Timestamp;
 use consensus_billing::Dispute;
 use consensus_billing::receipt::Ground;
-use consensus_core::codec::{self, CodecError, FRAME_BYTES_MAX};
-use consensus_core::time::Timestamp;
 use consensus_credit::{Citation, Evidence, Kind, Subject};
 use consensus_store::RecordBatch;
 use node_api::billing::receipt_id;

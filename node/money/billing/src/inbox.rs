@@ -4,6 +4,8 @@ use crate::backlog::Entry;
 use crate::products::SoldAs;
 use crate::store::NodeStore;
 use bytes::Bytes;
+use consensus_base::shared::Shared;
+use consensus_base::time::Timestamp;
 use consensus_billing::charging::Fact;
 use consensus_billing::money::Money;
 use consensus_billing::payment::{Payment, PaymentKey};
@@ -11,14 +13,12 @@ use consensus_billing::period::Period;
 use consensus_billing::rental::{Rental, RentalPeriod};
 use consensus_billing::tariff::Tariffs;
 use consensus_billing::{Billing, Observation, SettleError};
-use consensus_core::internal::Shared;
 use consensus_core::negotiation::{
     Attempt, CheckpointMark, LeaseRecord, Record, Restored, Row, RowExtensions, RunNotice,
 };
-use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
-use node_api::time::internal::read;
 pub(crate) use node_api::time::now;
+use node_api::time::read;
 use node_tasks::observer::RunObserver;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

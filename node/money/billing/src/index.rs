@@ -15,7 +15,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{MemberId, TaskId};
 use node_api::billing::ReceiptState;
 use node_storage::{Table, tables};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -21,8 +21,6 @@ mod driver;
 pub mod evidence;
 mod inbox;
 mod index;
-#[doc(hidden)]
-pub mod internal;
 mod labels;
 mod machines;
 mod planned_stop;
@@ -36,15 +34,16 @@ mod settlement;
 mod store;
 mod streams;
 pub mod tariffs;
+pub mod testing;
 
 pub use bookings::{Bookings, restore_bookings};
 pub use credit_notes::CreditNotes;
 pub use driver::{BillingParts, start};
 pub use inbox::Inbox;
 pub use labels::user_of;
-#[doc(hidden)] // for the program
 pub use machines::Reservations;
 pub use planned_stop::store_extended_leases;
+pub use products::product_of;
 pub use recovery::Recovered;
 pub use service::Accounts;
 pub use settlement::Settlements;

@@ -4,19 +4,19 @@
 use crate::Accounts;
 use crate::inbox::{Input, now};
 use async_trait::async_trait;
+use consensus_base::time::Timestamp;
 use consensus_billing::Observation;
 use consensus_billing::allocation::{self, Event, Order};
 use consensus_core::operation::ObservedState;
-use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::resource::Quantity;
 use node_api::access::Owner;
 use node_api::operations::BeginOperation;
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Dependant, Effect, Kind, Object, Source, unreadable};
+use node_dependencies::{Dependant, Effect, Kind, Object, Source, unreadable};
 use node_http::ports::OperationPort as _;
 use node_supply::operations::service::OperationService;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
 
 /// A release that has not finished is requested again after this many ms.
@@ -32,7 +32,6 @@ pub struct Reservations {
 
 impl Accounts {
     /// The orders of the machines and reservations that have not ended.
-    #[doc(hidden)]
     pub async fn open_allocations(&self) -> Result<Vec<Order>, ApiError> {
         let store = self.store.clone();
         let open = spawn_blocking(move || allocation::open(&store)).await.map_err(unreadable)?.map_err(unreadable)?;
@@ -40,7 +39,6 @@ impl Accounts {
     }
 
     /// Passes on a poll that began at `at`. The machine's meter advances only as far as polls confirm it.
-    #[doc(hidden)]
     pub fn note_machine(&self, at: Timestamp, machine: TaskId, state: ObservedState, has: Quantity) {
         let event = Event::Polled(machine, state, has);
         self.inbox.append(|push| push(Input::Observed(at, Observation::Allocation(event))));

@@ -1,6 +1,6 @@
 //! The leases that were extended as the node stopped. Their runs are charged for the stop when it starts again.
 
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use consensus_store::{Records, StoreError};
 use cpi::run::RunId;
 use node_storage::{Table, tables};

@@ -5,7 +5,7 @@
 use crate::store::NodeStore;
 use consensus_billing::allocation::Subject;
 use consensus_billing::change::Change;
-use consensus_billing::internal::is_cancellation_fee;
+use consensus_billing::is_cancellation_fee;
 use consensus_billing::period::Period;
 use consensus_billing::receipt::{Kind, Receipt};
 use consensus_billing::rental::is_volume;

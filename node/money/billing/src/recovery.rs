@@ -4,10 +4,10 @@ use crate::Accounts;
 use crate::inbox::{Decision, Input, now};
 use crate::service::internal;
 use crate::store::NodeStore;
+use consensus_base::codec;
 use consensus_billing::recovery::{Cursor, Document, documents};
 use consensus_billing::store::{ReadError, Store as _};
 use consensus_billing::{Billing, ReceiveError};
-use consensus_core::codec;
 use cpi::ids::MemberId;
 use node_mesh::{Endpoint, MeshHandle};
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,6 @@ struct Page {
 
 /// Counts the documents that this region lacked.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Recovered {
     /// Receipts.
     pub receipts: u64,

@@ -4,7 +4,7 @@ use consensus_core::negotiation::Input;
 use consensus_store::StoreError;
 use node_api::problem::{ApiError, Code};
 use node_tasks::negotiation::{HandleError, NegotiationHandle};
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 
 pub(crate) fn unstored(error: StoreError) -> ApiError {
     ApiError::new(Code::DiskFull, format!("failed to store the change: {error}"))

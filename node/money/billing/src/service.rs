@@ -27,7 +27,7 @@ use node_api::problem::{ApiError, Code};
 use node_api::time::rfc3339;
 use node_http::caller::Caller;
 use node_membership::known::KnownMembers;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;

@@ -26,7 +26,7 @@ pub use queue::EvidenceQueue;
 pub use scores::stored_scores;
 pub use service::{Credit, CreditParts};
 
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use node_api::problem::{ApiError, Code};
 use node_api::time::now;
 

@@ -12,7 +12,7 @@ use node_api::problem::ApiError;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use utoipa_axum::router::OpenApiRouter;
 
 /// The service in a route with a body, so that a malformed body is reported before a missing service.

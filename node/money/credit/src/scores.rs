@@ -17,7 +17,7 @@ use node_api::time::rfc3339;
 use node_http::caller::Caller;
 use node_membership::known::KnownMembers;
 use node_supply::plugins::Plugins;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -72,7 +72,7 @@ fn of_order(order: &OrderView) -> Vec<Evidence> {
 fn of_dispute(DisputeEvent { at_ms, raised, dispute, .. }: DisputeEvent) -> Option<Evidence> {
     let partner = dispute.partner.filter(|_| raised && dispute.kind == DisputeKind::ChipNotObserved)?;
     let citation = Citation::Record { kind: "dispute".into(), id: dispute.key.to_string() };
-    let at = consensus_core::time::Timestamp(at_ms);
+    let at = consensus_base::time::Timestamp(at_ms);
     Some(Evidence::new(Subject::Partner(partner.into()), Kind::ProbeShortfall, at, citation, dispute.reason))
 }
 

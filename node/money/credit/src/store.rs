@@ -3,7 +3,7 @@
 use crate::appeals::Appeal;
 use crate::internal;
 use crate::probes::Probe;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use consensus_credit::formula::{DAY_MS, Effect, HORIZON_DAYS, age_days};
 use consensus_credit::rating::{RatingError, Ratings, SignedRatings};
 use consensus_credit::{Entry, Evidence, EvidenceId, Kind, Ledger, RatingTable, Subject, Tally};

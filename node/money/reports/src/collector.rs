@@ -139,7 +139,7 @@ impl Collector {
                 let Some(receipt) = change.after.as_ref().or(change.before.as_ref()) else { continue };
                 let records = &self.rollups.records;
                 let user = if change.project.is_some() { node_billing::user_of(records, receipt)? } else { None };
-                let product = node_billing::internal::product_of(records, receipt)?;
+                let product = node_billing::product_of(records, receipt)?;
 
                 self.count_change(change, product, (owner_at, &user.unwrap_or_default()), additions);
             }

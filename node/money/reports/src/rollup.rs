@@ -2,7 +2,8 @@
 
 use crate::Error;
 use crate::calendar::{Calendar, DAY_S};
-use consensus_core::codec::{self, FRAME_BYTES_MAX};
+use consensus_base::codec;
+use consensus_base::codec::FRAME_BYTES_MAX;
 use consensus_store::{RecordBatch, Records};
 use node_api::reports::Interval;
 use node_storage::{Key, Rows, Table, tables};

@@ -1,7 +1,7 @@
 //! What this node knows of each region's server classes, from capacity digests and the registry, and samples of them.
 
 use crate::rollup::{Additions, Figure, Labels, Series};
-use consensus_core::registry::{MemberRecord, Standing};
+use consensus_registry::{MemberRecord, Standing};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::Quantity;
@@ -153,7 +153,7 @@ impl Sites {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::codec;
+    use consensus_base::codec;
 
     #[test]
     fn thirty_thousand_classes_are_stored_in_rows_that_can_be_read() {

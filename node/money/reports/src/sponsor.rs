@@ -2,14 +2,13 @@
 
 use crate::query::internal;
 use crate::service::{Reports, now_ms};
+use consensus_base::time::Timestamp;
 use consensus_billing::money::{Currency, decimal};
 use consensus_billing::period::{Calendar, Period};
-use consensus_core::time::Timestamp;
 use consensus_store::StoreError;
 use jiff::civil::Date;
 use node_api::problem::{ApiError, Code, FieldError};
-use node_api::time::internal::timestamp;
-use node_api::time::rfc3339;
+use node_api::time::{rfc3339, timestamp};
 use node_billing::Accounts;
 use node_http::caller::Caller;
 use node_storage::{Table, tables};

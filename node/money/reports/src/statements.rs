@@ -16,7 +16,7 @@ use node_api::reports::{
 };
 use node_billing::Accounts;
 use node_http::caller::Caller;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::Serialize;
 use smol_str::SmolStr;
 use std::collections::BTreeMap;

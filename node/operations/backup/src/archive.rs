@@ -11,7 +11,7 @@
 
 use crate::error::{BackupError, at};
 use adapter_files::store::Hasher;
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use serde::{Deserialize, Serialize};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};

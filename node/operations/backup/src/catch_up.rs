@@ -8,7 +8,7 @@
 
 use crate::escrow::{self, Search};
 use crate::report::{LostArray, ObjectsState, REPORT, RestoreReport, RestoreSource, RestoreState};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use consensus_raft::RegistryHandle;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
@@ -16,7 +16,8 @@ use ed25519_dalek::SigningKey;
 use futures::future::join_all;
 use node_billing::{Accounts, Bookings, Recovered};
 use node_mesh::{CallError, MeshHandle, StreamClass};
-use node_storage::internal::restore::{self, Restore};
+use node_storage::restore;
+use node_storage::restore::Restore;
 use node_tasks::negotiation::TaskReadModel;
 use node_tasks::records::TaskRecords;
 use std::collections::BTreeMap;
@@ -56,7 +57,6 @@ impl CatchUp {
     }
 
     /// Like [`Self::start`]. With the data folder, it first merges the escrow, so no feature may have read its rows.
-    #[doc(hidden)]
     pub async fn start_in(
         data_dir: Option<PathBuf>,
         records: Records,

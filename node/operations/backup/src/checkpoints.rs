@@ -4,7 +4,7 @@ use crate::archive::{CONFIG, REGISTRY};
 use crate::error::{BackupError, at};
 use consensus_raft::RegistryHandle;
 use consensus_store::Records;
-use node_api::time::internal::system_ms;
+use node_api::time::system_ms;
 use node_config::internal::Config;
 use node_config::{AddedKeys, NodeConfig};
 use node_storage::gate::{self, Action};
@@ -42,8 +42,7 @@ impl Checkpoints {
         Self::from_config(Config::from_released(config), records, registry)
     }
 
-    /// Like [`Self::new`], with every key. This is no API.
-    #[doc(hidden)]
+    /// Like [`Self::new`], with every key.
     pub fn from_config(config: Config, records: Records, registry: RegistryHandle) -> Self {
         remove_old(&config.data.dir.join(FOLDER));
         Self { config: Arc::new(config), records, registry }

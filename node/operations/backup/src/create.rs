@@ -2,14 +2,14 @@
 
 use crate::archive::{CONFIG, DATA, FORMAT, MANIFEST, Manifest, REGISTRY, VAULT, VAULT_KEY, Writer};
 use crate::error::{BackupError, at};
-use consensus_core::registry::RegistryReader;
+use consensus_registry::RegistryReader;
 use consensus_store::Checkpoint;
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_http::audit::CHECKPOINT_FILE;
 use node_http::audit::reader::{LogFile, NUMBER_MAX, file_name};
 use node_identity::Identity;
 use node_membership::join::Membership;
-use node_storage::internal::layout::{Backup, entry_of};
+use node_storage::layout::{Backup, entry_of};
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::MetadataExt as _;

@@ -3,7 +3,7 @@
 use crate::create::{Sources, Summary};
 use crate::error::{BackupError, at};
 use adapter_contract::vault::replace_file;
-use consensus_core::registry::{MemberRecord, RegistryReader};
+use consensus_registry::{MemberRecord, RegistryReader};
 use consensus_store::Checkpoint;
 use cpi::ids::{ContentDigest, MemberId};
 use node_api::backups::BackupView;

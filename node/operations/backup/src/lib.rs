@@ -29,14 +29,9 @@ pub use archive::Manifest;
 pub use catch_up::CatchUp;
 pub use checkpoints::{CheckpointView, Checkpoints};
 pub use create::{Sources, Summary, create};
+pub use create::{create_file, has_engine};
 pub use error::BackupError;
+pub use escrow::{Depositor, Holder};
+pub use last::LastBackup;
 pub use restore::{Backup, Restored};
-
-/// Plumbing between the node's crates. This is no API: any release may change it.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::create::{create_file, has_engine};
-    pub use crate::escrow::{Depositor, Holder};
-    pub use crate::last::LastBackup;
-    pub use crate::schedule::Schedule;
-}
+pub use schedule::Schedule;

@@ -3,7 +3,7 @@
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
 use jiff::Timestamp;
-use node_storage::internal::restore::Restore;
+use node_storage::restore::Restore;
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

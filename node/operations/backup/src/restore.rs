@@ -13,7 +13,7 @@ use node_identity::{Identity, Signer};
 use node_membership::first_start::{MARKER, RAFT_ID_FILE};
 use node_membership::join::Membership;
 use node_storage::folder::DataFolder;
-use node_storage::internal::layout::RESTORED_MARKER;
+use node_storage::layout::RESTORED_MARKER;
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -58,7 +58,6 @@ impl<R: Read> Backup<R> {
     }
 
     /// Whether the restore keeps the backup's objects, although newer ones are in escrow.
-    #[doc(hidden)]
     #[must_use]
     pub fn rewinding(self, is_rewinding: bool) -> Self {
         Self { is_rewinding, ..self }
@@ -70,7 +69,6 @@ impl<R: Read> Backup<R> {
     }
 
     /// Writes the backup's files below `folder` and verifies its checksum, as the first step of a restore does.
-    #[doc(hidden)] // for the fuzz targets
     pub fn unpack(self, folder: &Path) -> Result<(), BackupError> {
         self.rest.unpack(Some(folder))
     }

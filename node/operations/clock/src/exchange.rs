@@ -2,7 +2,7 @@
 
 use crate::guard::{Guard, Report, Sample, agree};
 use crate::service::{Clock, ClockParts, TICK, read_clocks};
-use consensus_core::registry::Standing;
+use consensus_registry::Standing;
 use cpi::ids::MemberId;
 use node_api::clock::ClockState;
 use node_mesh::{CallError, Endpoint, MeshHandle, PeerEvent};

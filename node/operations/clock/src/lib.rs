@@ -11,9 +11,5 @@ mod service;
 mod stored;
 mod view;
 
-/// No API: it may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::routes::router;
-    pub use crate::service::{Clock, ClockParts};
-}
+pub use routes::router;
+pub use service::{Clock, ClockParts};

@@ -1,7 +1,7 @@
 //! Keeps predicted run times and fair-share history across restarts.
 
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{Negotiator, QueueHistory};
-use consensus_core::time::Timestamp;
 use consensus_store::Records;
 use node_api::time::now;
 use node_storage::{Table, tables};

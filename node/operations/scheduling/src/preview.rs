@@ -1,9 +1,9 @@
 //! Compares a proposed policy with the current one, on recent placement decisions and other regions' recent runs.
 
 use crate::service::{Scheduling, internal};
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{Answer, Decision, LeasePhase, LeaseRecord, Policy, Ranked};
 use consensus_core::negotiation::{input_bytes, read_document};
-use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::RegionPlace;
 use cpi::task::TaskSpec;

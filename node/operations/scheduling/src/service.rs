@@ -1,7 +1,7 @@
 //! Changes the policy: checks the revision, applies the change to the running node, and stores it.
 
 use crate::store::StoredPolicy;
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use consensus_core::negotiation::Input;
 use node_api::problem::{ApiError, Code};
 use node_api::scheduling::{SchedulingPolicy, SchedulingView};

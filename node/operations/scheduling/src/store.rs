@@ -4,7 +4,7 @@ use consensus_core::negotiation::{CreditPolicy, Policy, Weights};
 use consensus_store::{Records, StoreError};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::scheduling::{SchedulingPolicy, SchedulingView, SchedulingWeights, with_settings};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_config::{NegotiationSection, NodeConfig, WeightsSection};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,6 @@ use std::sync::OnceLock;
 
 /// What the node's clients must know to follow a takeover. The lists name this node first, and are empty without a standby.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Addresses {
     /// The pair's generation; 0 if this data folder has never been part of one.
     pub generation: u64,

@@ -5,7 +5,7 @@ use crate::addresses::NodeInfo;
 use crate::driver::Driver;
 use crate::link::{Link, Purpose, Secret};
 use adapter_contract::sync::lock;
-use consensus_core::pair::Heartbeat;
+use consensus_registry::pair::Heartbeat;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Mutex;

@@ -7,8 +7,10 @@ use crate::layout::Layout;
 use crate::link::Secret;
 use crate::stored::Stored;
 use adapter_contract::sync::lock;
-use consensus_core::pair::{Action, Command, CommandError, Input, Mode, Pair, Record, Request, State, Status, Timing};
-use consensus_core::time::Monotonic;
+use consensus_base::time::Monotonic;
+use consensus_registry::pair::{
+    Action, Command, CommandError, Input, Mode, Pair, Record, Request, State, Status, Timing,
+};
 use futures::StreamExt as _;
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;

@@ -2,7 +2,7 @@
 
 use crate::layout::Layout;
 use adapter_contract::sync::lock;
-use consensus_core::pair::Mode;
+use consensus_registry::pair::Mode;
 use consensus_store::{Replica, StoreError};
 use std::io;
 use std::path::Path;

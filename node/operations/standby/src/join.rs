@@ -6,7 +6,7 @@ use crate::layout::Layout;
 use crate::link::{Link, Purpose, Secret};
 use crate::service::Standby;
 use crate::stored::Stored;
-use consensus_core::pair::{Command, Heartbeat, NodeId, State, Timing};
+use consensus_registry::pair::{Command, Heartbeat, NodeId, State, Timing};
 use node_config::{NodeConfig, StandbySection};
 use node_membership::join::Membership;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why a standby could not join.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum JoinError {
     /// The token is not one.
     #[error("this is not a token of `causeway standby invite`, or it is incomplete")]
@@ -52,7 +51,6 @@ pub struct Admission {
 
 /// The result of [`join`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Joined {
     /// The data folder is now the standby's.
     Now,

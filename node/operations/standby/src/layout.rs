@@ -3,7 +3,7 @@
 //! On the link, a file is named by its path below the data folder, with slashes.
 
 use node_config::NodeConfig;
-use node_storage::internal::layout::{Mirror, entry_of};
+use node_storage::layout::{Mirror, entry_of};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! A region's second node: it holds a copy of everything that the region acknowledges, and takes over.
 //!
-//! `consensus_core::pair` decides the roles, and `node_membership::witness` reaches the registry. This crate drives that
+//! `consensus_registry::pair` decides the roles, and `node_membership::witness` reaches the registry. This crate drives that
 //! state machine, links the two machines, and copies the records, the files and the registry's state.
 //!
 //! ```text
@@ -30,5 +30,4 @@ mod takeover;
 
 pub use addresses::Addresses;
 pub use service::{Region, Standby};
-#[doc(hidden)] // for the fuzz targets
 pub use stream::fuzzing;

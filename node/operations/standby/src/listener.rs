@@ -5,7 +5,7 @@ use crate::link::{Link, Purpose, Secret};
 use crate::service::Standby;
 use crate::stream::{self, Begin, Response};
 use adapter_contract::sync::lock;
-use consensus_core::pair::{Input, Mode};
+use consensus_registry::pair::{Input, Mode};
 use std::collections::VecDeque;
 use std::io;
 use std::net::{Shutdown, TcpListener, TcpStream};

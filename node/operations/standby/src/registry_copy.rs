@@ -118,7 +118,7 @@ mod tests {
     fn a_published_folder_is_assembled_again_and_unused_files_leave_the_pool() {
         let root = tempfile::tempdir().unwrap();
         let (layout, gate) = (Layout { root: root.path().to_owned(), moved: Vec::new() }, Gate::new());
-        gate.set_mode(consensus_core::pair::Mode::Alone);
+        gate.set_mode(consensus_registry::pair::Mode::Alone);
         let source = layout.path("registry");
         create_folder(&source.join("log")).unwrap();
         for table in ["log/1.sst", "log/2.sst"] {

@@ -10,20 +10,20 @@ use crate::stored::Stored;
 use crate::stream::send::{self, Report};
 use crate::{join, registry_copy};
 use adapter_contract::sync::lock;
-use consensus_core::internal::Shared;
-use consensus_core::pair::{Command, CommandError, Input, Mode, NodeId, Pair, State, Timing};
-use consensus_core::time::Monotonic;
+use consensus_base::shared::Shared;
+use consensus_base::time::Monotonic;
 use consensus_raft::RegistryHandle;
+use consensus_registry::pair::{Command, CommandError, Input, Mode, NodeId, Pair, State, Timing};
 use consensus_store::Records;
 use futures::future::BoxFuture;
 use node_api::audit::AuditEntry;
 use node_api::problem::{ApiError, Code};
 use node_api::standby::{StandbyInvitation, StandbyPeer, StandbyStatus};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_config::{NodeConfig, StandbySection};
 use node_http::audit::AuditLog;
 use node_membership::witness::COPY;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -323,7 +323,6 @@ impl Standby {
     }
 
     /// Whether this process began as the standby, and has replaced the other node.
-    #[doc(hidden)]
     pub fn has_taken_over(&self) -> bool {
         self.0.has_taken_over.load(Ordering::Relaxed)
     }

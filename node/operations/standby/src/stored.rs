@@ -4,8 +4,8 @@ use crate::addresses::NodeInfo;
 use crate::layout::{Layout, create_folder, found};
 use crate::link::Secret;
 use adapter_contract::vault::replace_file;
-use consensus_core::pair::State;
-use node_api::time::internal::timestamp;
+use consensus_registry::pair::State;
+use node_api::time::timestamp;
 use serde::{Deserialize, Serialize};
 use std::io;
 

@@ -3,12 +3,12 @@
 use crate::control::{self, Message};
 use crate::registry_copy;
 use crate::service::{Standby, blocking, conflict};
-use consensus_core::pair::{Command, CommandError, Input, Mode, Timing};
+use consensus_registry::pair::{Command, CommandError, Input, Mode, Timing};
 use consensus_store::Replica as _;
 use node_api::problem::{ApiError, Code};
 use node_membership::join::Membership;
 use node_membership::witness::{self, MOVED};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 

@@ -3,9 +3,9 @@
 use crate::layout::{Layout, found, remove};
 use crate::service::Standby;
 use adapter_contract::vault::replace_file;
-use consensus_core::pair::{Input, Mode};
+use consensus_registry::pair::{Input, Mode};
 use node_membership::witness::WitnessError;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;

@@ -6,7 +6,7 @@ use crate::span::{ATTEMPT, ROOT, TaskTrace};
 use consensus_core::negotiation::{EventKind, TaskEvent, TaskState};
 use cpi::ids::MemberId;
 use node_tasks::negotiation::NegotiationHandle;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
@@ -148,8 +148,8 @@ impl<'a> Walk<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use consensus_base::time::Timestamp;
     use consensus_core::negotiation::Actor;
-    use consensus_core::time::Timestamp;
     use cpi::ids::{Epoch, Fence, TaskId};
     use cpi::reason::{Reason, ReasonCode};
     use std::collections::BTreeSet;

@@ -9,7 +9,7 @@ use crate::rows::{
 use crate::{Datasets, failed};
 use adapter_contract::sync::lock;
 use async_trait::async_trait;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -21,7 +21,7 @@ use node_api::datasets::{DatasetChargeView, DatasetCopyView, DatasetView};
 use node_api::places::Restrictions;
 use node_api::problem::{ApiError, Code};
 use node_api::time::rfc3339;
-use node_storage::internal::restore::take_skipped;
+use node_storage::restore::take_skipped;
 use node_tasks::service::datasets::{DatasetCatalogue, ResultFolder, StoredVersion};
 use std::collections::BTreeSet;
 

@@ -10,11 +10,11 @@ use cpi::task::job::DatasetRef;
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::time::now_ms;
-use node_dependencies::internal::{Dependant, Effect, Holding, Kind, Object, Source, unreadable};
+use node_dependencies::{Dependant, Effect, Holding, Kind, Object, Source, unreadable};
 use node_membership::known::KnownMembers;
 use node_mesh::{CallError, Endpoint};
 use node_storage::gate::{self, Action};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ use cpi::reason::Reason;
 use cpi::task::job::DatasetRef;
 use node_api::problem::{ApiError, Code};
 use node_api::time::now_ms;
-use node_dependencies::internal::{Holding, Kind, Presence, unreadable};
+use node_dependencies::{Holding, Kind, Presence, unreadable};
 use node_mesh::{CallError, Endpoint};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -37,10 +37,9 @@ mod tests;
 mod transfer;
 mod upkeep;
 
-#[doc(hidden)]
 pub use backed_up::{BackedUpDataset, backed_up_datasets};
 
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use consensus_store::Records;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -53,7 +52,7 @@ use node_runs::backends::Backends;
 use node_runs::cache::RegionCache;
 use node_tasks::negotiation::NegotiationHandle;
 use node_tasks::service::TaskService;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, Weak};

@@ -13,7 +13,7 @@ use node_alerts::Fault;
 use node_api::time::now_ms;
 use node_mesh::CallError;
 use node_tasks::copies::{DATASET_LOST, ONE_COPY, Outcome, RepairError, Repairer, Subject};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -37,7 +37,6 @@ struct DatasetRepair {
 
 impl Datasets {
     /// Its part in the repair loop. If `trusted` names regions, only those get automatic copies.
-    #[doc(hidden)]
     pub fn repairer(self: &Arc<Self>, trusted: Vec<RegionName>) -> Arc<dyn Repairer> {
         Arc::new(DatasetRepair {
             datasets: Arc::clone(self),

@@ -18,7 +18,7 @@ use node_api::spending::EstimateView;
 use node_api::storage::PurgeView;
 use node_artifacts::names::{REQUEST_WAIT, prove_sha256};
 use node_artifacts::projects::may_read;
-use node_dependencies::internal::{Kind, Mode, Removal};
+use node_dependencies::{Kind, Mode, Removal};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;

@@ -1,7 +1,7 @@
 //! The tables of datasets. An id has the type of a task's, because pins and transfers are named by one.
 
+use consensus_base::time::Timestamp;
 use consensus_billing::rental::RentalPeriod;
-use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::task::job::FolderInput;
 use node_api::datasets::DatasetCacheSettings;

@@ -2,13 +2,13 @@
 
 use crate::rows::{COPIES, SETTINGS};
 use crate::{Datasets, failed};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::reason::Reason;
 use node_api::datasets::{DatasetCacheSettings, DatasetCacheView, HeldDatasetView};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::time::rfc3339;
-use node_telemetry::internal::{spawn_blocking, spawn_task};
+use node_telemetry::spawn::{spawn_blocking, spawn_task};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};

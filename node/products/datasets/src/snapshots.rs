@@ -28,7 +28,6 @@ fn fence_of(order: &SnapshotOrder) -> Fence {
     Fence { epoch: Epoch { counter: 0, member: order.home }, attempt: 0 }
 }
 
-#[doc(hidden)]
 impl Datasets {
     /// An empty version with a snapshot's restrictions. They are its volume's, and those of `settings` or else of the last.
     fn restricted_version(

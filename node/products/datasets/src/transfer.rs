@@ -4,7 +4,7 @@ use crate::protocol::Access;
 use crate::rows::Content;
 use crate::{Datasets, failed};
 use adapter_files::archive::{self, ArchiveError, Limits, UnpackOptions};
-use adapter_files::cache::internal::FileDigests;
+use adapter_files::cache::FileDigests;
 use adapter_files::folder::Manifest;
 use adapter_files::store::ReadError;
 use cpi::ids::{ContentDigest, MemberId, TaskId};

@@ -4,8 +4,8 @@
 //! and a stalled replica from one that works on long requests.
 
 use crate::health::Checked;
-use crate::internal::ProbeError;
 use crate::link::Link;
+use crate::table::ProbeError;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use node_api::services::ServiceProbe;

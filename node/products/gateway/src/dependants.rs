@@ -3,7 +3,7 @@
 use crate::{Gateway, service_id};
 use async_trait::async_trait;
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Dependant, Effect, Kind, Object, Source};
+use node_dependencies::{Dependant, Effect, Kind, Object, Source};
 
 #[async_trait]
 impl Source for Gateway {

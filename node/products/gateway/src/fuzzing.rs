@@ -17,7 +17,6 @@ pub fn rewrite(body: &[u8], model: &str) -> Result<(String, Bytes), String> {
 }
 
 /// Like [`rewrite`], for a multipart form. `None` if the form is refused, or names no model.
-#[doc(hidden)]
 pub fn rewrite_form(content_type: &str, body: &[u8], model: &str) -> Option<(String, Bytes)> {
     let request = ModelRequest::parse_form(content_type, body).ok()?;
     let named = request.model.clone()?;

@@ -1,15 +1,15 @@
 //! The gateway's shared state, and its interface to the controller of services.
 
 use crate::check;
-use crate::internal::{ProbeError, ReplicaAddress, ReplicaNetwork, ServiceRoute, Verdict};
 use crate::keys::Keys;
 use crate::link::Link;
 use crate::service::Service;
 use crate::service_id;
+use crate::table::{ProbeError, ReplicaAddress, ReplicaNetwork, ServiceRoute, Verdict};
 use crate::traffic::GatewayMetrics;
 use crate::usage::Accounts;
 use adapter_contract::sync::lock;
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use consensus_store::{Records, StoreError};
 use cpi::ids::TaskId;
 use futures::future::join_all;
@@ -152,7 +152,6 @@ impl Gateway {
     }
 
     /// Like [`Self::set`].
-    #[doc(hidden)]
     pub fn set_route(&self, route: ServiceRoute) {
         let mut services = lock(&self.0.services);
         let entry = services.entry(service_id(&route.project, &route.name));
@@ -161,13 +160,11 @@ impl Gateway {
     }
 
     /// What real traffic shows of a service's replicas.
-    #[doc(hidden)]
     pub fn verdicts(&self, project: &str, name: &str) -> BTreeMap<TaskId, Verdict> {
         self.service(&service_id(project, name)).map(|service| service.verdicts()).unwrap_or_default()
     }
 
     /// The names under which a service is called.
-    #[doc(hidden)]
     pub fn models(&self, project: &str, name: &str) -> Vec<String> {
         self.service(&service_id(project, name)).map(|service| service.models()).unwrap_or_default()
     }
@@ -204,7 +201,6 @@ impl Gateway {
     }
 
     /// Sends the probe of `spec` to a replica.
-    #[doc(hidden)]
     pub async fn probe_as(&self, mut address: ReplicaAddress, spec: &ServiceSpec) -> Result<(), ProbeError> {
         address.port = spec.probe.port.unwrap_or(address.port);
         let link = self.link(&address);
@@ -212,7 +208,6 @@ impl Gateway {
     }
 
     /// Which network a replica has got that asked for its own. `None` if it does not respond.
-    #[doc(hidden)]
     pub async fn network_of(&self, task: TaskId) -> Option<ReplicaNetwork> {
         crate::network::network_of(&self.0.streams, task).await
     }

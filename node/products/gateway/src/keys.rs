@@ -9,7 +9,7 @@ use http::StatusCode;
 use jiff::Timestamp;
 use node_api::gateway::{KEY_PREFIX, ServiceKeyView};
 use node_api::problem::{ApiError, Code};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_storage::gate::{self, Action};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};

@@ -16,12 +16,9 @@ mod dependants;
 mod engine_api;
 mod failure;
 mod forward;
-#[doc(hidden)] // for the fuzz targets
 pub mod fuzzing;
 mod gateway;
 mod health;
-#[doc(hidden)]
-pub mod internal;
 mod keys;
 mod link;
 mod meter;
@@ -32,6 +29,7 @@ mod request;
 mod router;
 pub mod routes;
 mod service;
+pub mod table;
 mod traffic;
 mod usage;
 

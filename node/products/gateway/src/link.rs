@@ -1,13 +1,13 @@
 //! The connections to one replica, and whether it can be reached.
 
 use crate::connection::Connection;
-use crate::internal::ReplicaAddress;
+use crate::table::ReplicaAddress;
 use adapter_contract::sync::lock;
 use cpi::ids::{MemberId, TaskId};
 use http::HeaderValue;
 use node_mesh::MeshHandle;
 use node_streams::Streams;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};

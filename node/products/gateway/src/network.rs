@@ -1,9 +1,9 @@
 //! Asks a replica's entry server whether other runs can reach the replica.
 
-use crate::internal::ReplicaNetwork;
 use crate::link::USER;
+use crate::table::ReplicaNetwork;
 use adapter_contract::attach::{Refusal, Target};
-use adapter_stream::internal::SHARED_NETWORK_FILE;
+use adapter_stream::SHARED_NETWORK_FILE;
 use cpi::ids::TaskId;
 use node_streams::Streams;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use crate::call::{Outcome, Report};
 use jiff::Timestamp;
 use node_api::gateway::{Traffic, TrafficPoint};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_telemetry::metrics::{self, Direction, Metrics, State};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

@@ -5,7 +5,7 @@ use adapter_contract::sync::lock;
 use consensus_store::{RecordBatch, Records, StoreError};
 use jiff::Timestamp;
 use node_api::gateway::{ServiceUsage, UsageCounts};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_storage::{Table, tables};
 use node_telemetry::background::Ticks;
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use cpi::ids::{MemberId, TaskId};
 use node_api::access::Owner;
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Dependant, Effect, Id, Kind, Object, Source, unreadable};
+use node_dependencies::{Dependant, Effect, Id, Kind, Object, Source, unreadable};
 use std::collections::BTreeMap;
 
 #[async_trait]

@@ -13,8 +13,6 @@
 //!
 //! A machine holds a tenant's data, so only a person's request deletes one. A lapsed lease, a spent budget, a drain
 //! or a ban at most stops it.
-//!
-//! This crate is plumbing for the node's program, and no API.
 
 #![doc(hidden)]
 

@@ -8,8 +8,8 @@ use crate::protocol::{Action, Charging, Creation, Place, Price, growth};
 use crate::{Machines, failed, of_growth, refused};
 use adapter_contract::resources::{ProvisionRequest, ReserveRequest};
 use async_trait::async_trait;
+use consensus_base::time::Timestamp;
 use consensus_core::operation::{OperationPhase, OperationRecord, Verb};
-use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
@@ -20,7 +20,7 @@ use node_api::problem::{ApiError, Code};
 use node_api::time::now;
 use node_supply::operations::service::MachineGate;
 use node_tasks::spending::Reservation;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 
 /// The order of a machine, from its operation or from billing.

@@ -2,9 +2,9 @@
 
 use crate::rent::ReportedPeriod;
 use crate::words;
+use consensus_base::time::Timestamp;
 use consensus_core::admission::Pseudonym;
 use consensus_core::negotiation::MachineNeed;
-use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::reason::Reason;
 use cpi::resource::Quantity;

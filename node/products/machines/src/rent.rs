@@ -4,8 +4,8 @@
 //! dates each new period by its own clock, no earlier than the last report that lacked it, and countersigns no more.
 
 use crate::protocol::Place;
+use consensus_base::time::Timestamp;
 use consensus_billing::rental::{Rental, RentalPeriod, RentedCapacity};
-use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::resource::Quantity;
 use node_billing::Accounts;

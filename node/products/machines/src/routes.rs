@@ -18,7 +18,7 @@ use node_http::authenticate::{require_csrf_token, until_revoked};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
-use node_streams::internal::{MachinePort, upgrade_to_stream};
+use node_streams::{MachinePort, upgrade_to_stream};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;

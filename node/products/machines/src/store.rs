@@ -4,7 +4,7 @@
 
 use crate::failed;
 use adapter_contract::sync::lock;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use consensus_store::Records;
 use cpi::ids::TaskId;
 use cpi::reason::Reason;

@@ -3,7 +3,7 @@
 use crate::client::{HubClient, Repository, retry_policy};
 use crate::snapshot::{File, Hash, Snapshot};
 use adapter_contract::vault::Secret;
-use adapter_files::remote::internal::{
+use adapter_files::remote::{
     Checksum, Expected, Failure, Headers, OUTAGE_MAX, RetryPolicy, Source, disk_failure, fetch,
 };
 use cpi::reason::{Reason, ReasonCode};

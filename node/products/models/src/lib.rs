@@ -11,7 +11,6 @@
 mod catalog;
 mod client;
 mod download;
-#[doc(hidden)] // for the fuzz targets
 pub mod fuzzing;
 mod hugging_face;
 mod modelscope;

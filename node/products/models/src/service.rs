@@ -5,7 +5,7 @@ use crate::client::{Failure, HubClient, Repository, retry_policy};
 use crate::download::Download;
 use crate::snapshot::{Snapshot, is_commit, listed_folder};
 use adapter_contract::vault::Secret;
-use adapter_files::remote::internal::Retries;
+use adapter_files::remote::Retries;
 use async_trait::async_trait;
 use consensus_store::{Records, StoreError};
 use cpi::ids::MemberId;

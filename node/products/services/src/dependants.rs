@@ -10,7 +10,7 @@ use node_api::access::Owner;
 use node_api::problem::ApiError;
 use node_api::services::{ReplicaState, ServiceState, ServiceView};
 use node_api::time::now_ms;
-use node_dependencies::internal::{Dependant, Kind, Object, Source, unreadable};
+use node_dependencies::{Dependant, Kind, Object, Source, unreadable};
 use node_tasks::service::dependants::declare_uses;
 use node_tasks::service::volume_moves::OnMove;
 
@@ -40,7 +40,6 @@ impl Services {
     }
 
     /// The services that should have a ready replica and have none, and those that are about to lose one.
-    #[doc(hidden)]
     pub async fn faults(&self) -> Vec<Fault> {
         let mut faults = Vec::new();
         for (key, entry) in self.all.lock().await.iter() {

@@ -10,7 +10,7 @@ use node_api::access::Owner;
 use node_api::problem::Code;
 use node_api::services::{ReplicaState, ServiceState};
 use node_api::time::now_ms;
-use node_gateway::internal::{ReplicaRoute, ServiceRoute};
+use node_gateway::table::{ReplicaRoute, ServiceRoute};
 use node_tasks::service::NewTask;
 use node_tasks::service::TaskError;
 use node_telemetry::metrics::Metrics;

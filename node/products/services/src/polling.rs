@@ -5,8 +5,8 @@ use cpi::ids::{MemberId, TaskId};
 use futures::future::join_all;
 use node_api::services::ServiceSpec;
 use node_api::time::now_ms;
-use node_gateway::internal::ReplicaAddress;
-use node_telemetry::internal::spawn_task;
+use node_gateway::table::ReplicaAddress;
+use node_telemetry::spawn::spawn_task;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Services {

@@ -9,10 +9,9 @@ use cpi::task::job::CapacityKind;
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::services::{ReplicaState, ServiceSpec, ServiceView};
-use node_api::time::internal::timestamp;
-use node_api::time::now_ms;
+use node_api::time::{now_ms, timestamp};
 use node_secrets::Secrets;
-use node_storage::internal::restore;
+use node_storage::restore;
 use node_tasks::image_tags::look_up_tags;
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@ use crate::task::describe;
 use node_api::access::Owner;
 use node_api::services::{ReplicaState, ServiceReplica, ServiceState, ServiceVersion, ServiceView};
 use node_api::time::now_ms;
-use node_gateway::internal::ReplicaNetwork;
+use node_gateway::table::ReplicaNetwork;
 
 fn time_text(ms: u64) -> String {
     let at = jiff::Timestamp::from_millisecond(i64::try_from(ms).unwrap_or(i64::MAX));

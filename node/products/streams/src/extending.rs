@@ -52,7 +52,6 @@ fn unavailable(error: HandleError) -> AttachError {
 
 impl Streams {
     /// The time of a task's current run, if that is running.
-    #[doc(hidden)]
     pub fn run_clock(&self, id: TaskId) -> Option<RunClock> {
         let task = self.tasks.task(id).ok()??;
         let fence = task.custody.binding.as_ref().filter(|_| task.summary.state == TaskState::Running)?.fence;
@@ -72,7 +71,6 @@ impl Streams {
     }
 
     /// Raises the time limit of a task's current run to `limit_ms`. Idempotent. The caller has checked that `user` may.
-    #[doc(hidden)]
     pub async fn extend(&self, id: TaskId, limit_ms: u64, user: &str) -> Result<(), ExtendError> {
         let (_, run) = self.run_of(id)?;
         let negotiation = self.provider.negotiation()?;
@@ -98,7 +96,6 @@ impl Streams {
 
 impl Provider {
     /// Lets runs be extended, here and at other regions.
-    #[doc(hidden)]
     pub fn extend_through(&self, negotiation: NegotiationHandle) {
         let _ = self.negotiation_slot().set(negotiation);
     }

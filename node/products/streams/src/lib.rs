@@ -21,18 +21,13 @@ use adapter_contract::contract::RunKey;
 use serde::{Deserialize, Serialize};
 
 pub use activity::Activity;
+pub use apps::Apps;
+pub use extending::{ExtendError, RunClock};
+pub use machines::{MachineOpener, MachinePort};
 pub use origin::Streams;
 pub use provider::Provider;
-
-/// Plumbing for the node's program. This is no API: any release may change it.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::apps::Apps;
-    pub use crate::extending::{ExtendError, RunClock};
-    pub use crate::machines::{MachineOpener, MachinePort};
-    pub use crate::routes::app_proxy::serve_apps;
-    pub use crate::routes::socket::upgrade_to_stream;
-}
+pub use routes::app_proxy::serve_apps;
+pub use routes::socket::upgrade_to_stream;
 
 /// What an origin sends at the beginning of a stream. It grows by fields with `#[serde(default)]`.
 #[derive(Debug, Serialize, Deserialize)]

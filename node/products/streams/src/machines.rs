@@ -39,7 +39,6 @@ pub(crate) struct MachineRequest {
 
 impl Streams {
     /// Opens a stream to a machine that `member` provides. The caller has checked that its user may.
-    #[doc(hidden)]
     pub async fn open_machine(
         &self,
         member: MemberId,

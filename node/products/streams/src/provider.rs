@@ -5,13 +5,13 @@ use crate::watched::{Report, Watched};
 use crate::{Opening, Request, describe};
 use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
 use adapter_contract::sync::lock;
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use consensus_store::{Records, StoreError};
 use cpi::ids::{MemberId, TaskId};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use node_api::audit::{AuditEntry, AuditOutcome};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_billing::Accounts;
 use node_guests::Guests;
 use node_http::audit::AuditLog;
@@ -120,13 +120,11 @@ impl Provider {
     }
 
     /// Lets `open` serve the streams to machines. Only the first call counts.
-    #[doc(hidden)]
     pub fn serve_machines(&self, open: MachineOpener) {
         let _ = self.0.machines.set(open);
     }
 
     /// Refuses and closes the streams of the guests that are banned there. Only the first call counts.
-    #[doc(hidden)]
     pub fn follow_bans(&self, guests: Arc<Guests>) {
         let _ = self.0.guests.set(guests);
     }

@@ -7,7 +7,7 @@ use cpi::reason::ReasonCode;
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::volumes::VolumeState;
-use node_dependencies::internal::{Dependant, Effect, Id, Kind, Object, Source, unreadable};
+use node_dependencies::{Dependant, Effect, Id, Kind, Object, Source, unreadable};
 use node_tasks::service::dependants::files_of;
 use std::collections::BTreeMap;
 

@@ -18,7 +18,6 @@ mod protocol;
 mod quotas;
 mod rent;
 pub mod routes;
-#[doc(hidden)]
 pub mod snapshots;
 mod spending;
 mod tasks;

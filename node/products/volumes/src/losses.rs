@@ -9,7 +9,7 @@ use node_alerts::{Alerts, Fault};
 use node_api::alerts::AffectedTask;
 use node_api::problem::ApiError;
 use node_api::volumes::VolumeState;
-use node_dependencies::internal::{Dependencies, Kind};
+use node_dependencies::{Dependencies, Kind};
 use node_mesh::{CallError, Endpoint};
 use node_telemetry::background::{self, Ticks};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +43,6 @@ struct LossWatch {
 
 impl Volumes {
     /// Reports lost volumes to their owners, and the places of volumes to the negotiator, until `stop` is cancelled.
-    #[doc(hidden)]
     pub fn watch_losses(&self, record: Arc<Dependencies>, alerts: Alerts, stop: &CancellationToken) {
         self.parts.mesh.serve(CHANGED, self.clone(), |volumes, from, id| async move {
             volumes.check_changed(from, id).await.map_err(|error| error.detail)

@@ -5,14 +5,14 @@
 
 use crate::protocol::{MANAGE, Order, Request, Status};
 use crate::{Volumes, failed};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use node_api::time::now;
 use node_api::volumes::VolumeState;
 use node_mesh::{CallError, Endpoint};
 use node_storage::gate::{self, Action};
-use node_storage::internal::restore;
+use node_storage::restore;
 use node_telemetry::background::{self, Ticks};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -5,9 +5,9 @@ use crate::protocol::{DELETE, MANAGE, Order, Request, Status};
 use crate::quotas::Holder;
 use crate::rent::Rent;
 use crate::{SIZES, Turns, VolumeParts, failed, spending};
+use consensus_base::shared::Shared;
+use consensus_base::time::Timestamp;
 use consensus_billing::rental::Rental;
-use consensus_core::internal::Shared;
-use consensus_core::time::Timestamp;
 use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -186,7 +186,6 @@ impl Volumes {
     }
 
     /// The region that keeps a volume.
-    #[doc(hidden)]
     pub fn region_of(&self, project: &str, name: &str) -> Option<String> {
         self.find(project, name).ok()?.map(|owned| self.parts.members.region(owned.member))
     }

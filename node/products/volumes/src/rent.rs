@@ -1,8 +1,8 @@
 //! The periods of a volume, kept with it until billing has them.
 
 use crate::protocol::Status;
+use consensus_base::time::Timestamp;
 use consensus_billing::rental::{Rental, RentalPeriod};
-use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use node_billing::Accounts;
 use serde::{Deserialize, Serialize};

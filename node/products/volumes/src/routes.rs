@@ -13,7 +13,7 @@ use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::spending::EstimateView;
 use node_api::volumes::{NewVolume, VolumeQuotaChange, VolumeQuotaView, VolumeSize, VolumeView};
-use node_dependencies::internal::{Kind, Removal, RemovalQuery};
+use node_dependencies::{Kind, Removal, RemovalQuery};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;

@@ -29,7 +29,6 @@ pub(crate) fn of_growth(volume: &VolumeView, user: Option<&str>, more_bytes: u64
 
 impl Volumes {
     /// Asks the volume's region for its price.
-    #[doc(hidden)]
     pub async fn price(&self, owner: &Owner<'_>, new: &NewVolume) -> Result<Spend, ApiError> {
         Ok(of_new(owner, &new.name, &self.quote(owner, new).await?.status))
     }

@@ -12,8 +12,8 @@ use cpi::resource::GIB;
 use node_api::access::Owner;
 use node_api::backups::RESTORED_PROJECT;
 use node_api::volumes::{NewVolume, VolumeState, VolumeView};
-use node_billing::internal as billing;
-use node_storage::internal::restore::Restore;
+use node_billing::testing as billing;
+use node_storage::restore::Restore;
 use node_testkit::{
     DAY, HOME, HOST, HOUR, MINUTE, MONTH_END, Network, Node, PROJECT, SECOND, agreed_receipts, assert_charged, run_for,
     skip,

@@ -8,7 +8,7 @@ use cpi::task::job::DATASET_SCHEME;
 use node_api::access::Owner;
 use node_api::problem::ApiError;
 use node_api::workspaces::WorkspaceState;
-use node_dependencies::internal::{Dependant, Effect, Kind, Object, Source};
+use node_dependencies::{Dependant, Effect, Kind, Object, Source};
 use node_tasks::service::dependants::files_of;
 
 #[async_trait]

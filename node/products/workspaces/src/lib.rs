@@ -19,5 +19,4 @@ mod spec;
 mod task;
 
 pub use service::Workspaces;
-#[doc(hidden)] // for the fuzz targets
 pub use task::fields_with_home;

@@ -11,7 +11,7 @@ use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::spending::SpendKind;
 use node_api::tasks::TaskView;
-use node_streams::internal::{ExtendError, RunClock};
+use node_streams::{ExtendError, RunClock};
 use serde::{Deserialize, Serialize};
 
 /// The times before the limit at which terminals are warned, in ms. The first is at most half the limit.

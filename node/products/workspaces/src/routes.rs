@@ -15,7 +15,7 @@ use node_api::volumes::NewVolume;
 use node_api::workspaces::{
     ExtendWorkspace, NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceState, WorkspaceView,
 };
-use node_dependencies::internal::{Kind, Removal, RemovalQuery};
+use node_dependencies::{Kind, Removal, RemovalQuery};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::idempotency::answer_once;
@@ -148,7 +148,6 @@ fn define(state: &AppState, name: &str, document: Document, idle_after_s: Option
 }
 
 /// Checks the fields that the validation of its task does not cover.
-#[doc(hidden)] // for the fuzz targets
 pub fn check(new: &NewWorkspace) -> Result<(), ApiError> {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let begins_well = new.name.starts_with(|first: char| first.is_ascii_lowercase());

@@ -17,7 +17,6 @@ const RECURRENT_CLOSE_AFTER: Duration = Duration::from_secs(900);
 
 /// Something that is wrong now.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Fault {
     /// The part that has the fault. It identifies the alert within its kind.
     pub subject: String,
@@ -39,14 +38,12 @@ impl Fault {
     }
 
     /// Closes its alert without the delay against flapping, for an alert that others read as the present state.
-    #[doc(hidden)]
     #[must_use]
     pub fn closing_promptly(self) -> Self {
         Self { closes_promptly: true, ..self }
     }
 
     /// Makes its alert reach a project, whose members must be allowed to see all of it.
-    #[doc(hidden)]
     #[must_use]
     pub fn owned_by(self, project: &str, user: Option<&str>) -> Self {
         Self { project: Some(project.to_owned()), user: user.map(str::to_owned), ..self }

@@ -15,7 +15,6 @@ mod webhooks;
 
 pub use faults::{Fault, TASKS_MAX};
 pub use node_api::alerts::NewAlert;
-#[doc(hidden)]
 pub use owners::OwnerChannels;
 pub use service::Alerts;
 pub use webhooks::Webhook;

@@ -8,7 +8,7 @@ use consensus_store::{RecordBatch, StoreError};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use jiff::Timestamp;
 use node_api::alerts::AlertDelivery;
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_storage::{Table, tables};
 use node_webhook::{Backoff, Failure, GIVE_UP, TEXT_BYTES_MAX, plain_text};
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@ use crate::service::text_of;
 use crate::{Alerts, NewAlert, Webhook};
 use consensus_store::RecordBatch;
 use node_api::alerts::{AffectedTask, AlertDetails};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use std::collections::BTreeSet;
 
 /// The secrets of a project that hold its webhook and its mail addresses.
@@ -30,13 +30,11 @@ fn subject_in(project: &str, subject: &str) -> String {
 
 impl Alerts {
     /// Lets alerts reach owners by mail, and through their tasks.
-    #[doc(hidden)]
     pub fn reach_owners_with(&self, channels: OwnerChannels) {
         let _ = self.0.owner_channels.set(channels);
     }
 
     /// Like [`Self::raise`], for an event that concerns an object of `project`.
-    #[doc(hidden)]
     pub fn raise_for(&self, project: &str, mut event: NewAlert) {
         event.subject = subject_in(project, &event.subject);
         let kind = event.kind;
@@ -50,7 +48,6 @@ impl Alerts {
     }
 
     /// Acknowledges an alert of [`Self::raise_for`], if it still exists, because `user` has done what it asked for.
-    #[doc(hidden)]
     pub async fn acknowledge_for(&self, project: &str, kind: &str, subject: &str, user: &str) {
         let newest = self.table().newest_of(kind, &subject_in(project, subject)).map(|row| row.alert.id);
         let Some(id) = newest else { return };

@@ -11,7 +11,6 @@ use std::sync::Arc;
 /// Where a message goes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Webhook {
     /// `alerts.webhook_url`.
     Alerts,

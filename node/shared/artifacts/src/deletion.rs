@@ -14,7 +14,6 @@ use std::io;
 
 /// What to delete.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Deletion {
     /// Tasks that have ended for good.
     pub tasks: BTreeSet<TaskId>,
@@ -45,7 +44,6 @@ impl ArtifactStore {
     }
 
     /// Like [`Self::keep_for`], for second copies, which are evicted if their space is needed. Blocking.
-    #[doc(hidden)]
     pub fn keep_spares_for(&self, reader: MemberId, task: TaskId, digests: &[ContentDigest]) -> io::Result<()> {
         self.change_pin(task, |pin| {
             for digest in digests {
@@ -58,13 +56,11 @@ impl ArtifactStore {
     }
 
     /// Restarts the retention of what this node keeps of `task` for `member`. Blocking.
-    #[doc(hidden)]
     pub fn renew_for(&self, member: MemberId, task: TaskId) -> io::Result<()> {
         if self.keeps_for(member, task) { self.change_pin(task, |pin| pin.made_ms = now_ms()) } else { Ok(()) }
     }
 
     /// Whether this file of `task` is stored, and kept for `member`.
-    #[doc(hidden)]
     pub fn is_kept_for(&self, member: MemberId, task: TaskId, digest: &ContentDigest) -> bool {
         let is_granted = |pin: Cow<'_, Pin>| pin.digests.contains(digest) && pin.grants.contains(&(member, *digest));
         self.has(digest) && self.pins().get(&PinOwner::Task(task)).is_some_and(is_granted)
@@ -92,13 +88,11 @@ impl ArtifactStore {
     }
 
     /// Records at another custodian that these results of `task` were given up. Blocking.
-    #[doc(hidden)]
     pub fn abandon(&self, task: TaskId, digests: &[ContentDigest]) -> io::Result<()> {
         self.change_pin(task, |pin| pin.abandoned.extend(digests))
     }
 
     /// Like [`Self::release`], for content that nothing has replaced: its chunks wait in an engine. Blocking.
-    #[doc(hidden)]
     pub fn discard(&self, owner: PinOwner, digest: &ContentDigest) -> io::Result<()> {
         let mut pins = self.pins();
         self.unpin_one(&mut pins, owner, digest)?;
@@ -111,7 +105,6 @@ impl ArtifactStore {
     }
 
     /// The tasks that have `digest` as a verified input or result, or the checkpoint whose second name it is.
-    #[doc(hidden)]
     pub fn tasks_with(&self, digest: &ContentDigest) -> BTreeSet<TaskId> {
         let folders = self.catalog().first_names(digest).into_iter().filter(|name| self.is_named_by_manifest(name));
         let names = folders.chain([*digest]);
@@ -120,7 +113,6 @@ impl ArtifactStore {
 
     /// Lets `origin` fetch what a run has pinned, until the run is removed. The run must have started, because only then
     /// are its inputs known to be that origin's. Blocking.
-    #[doc(hidden)]
     pub fn return_inputs(&self, run: cpi::run::RunId, origin: MemberId) -> io::Result<()> {
         let owner = PinOwner::Run(run);
         let mut pins = self.pins();

@@ -13,7 +13,7 @@ mod tenure;
 #[cfg(test)]
 mod tests;
 
-use crate::internal::ObjectStore;
+use crate::ObjectStore;
 use crate::upkeep::Proceed;
 use adapter_contract::sync::lock;
 use adapter_contract::vault::{Vault, replace_file};

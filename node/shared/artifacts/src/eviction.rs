@@ -5,7 +5,7 @@ use crate::objects::Hold;
 use crate::release::Disposal;
 use crate::store::{ArtifactStore, Inner};
 use adapter_files::space::Occupant;
-use consensus_core::internal::{Shared, WeakShared};
+use consensus_base::shared::{Shared, WeakShared};
 use cpi::ids::ContentDigest;
 use std::io;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl Evictor {
         if self.class == Class::Cached || store.objects().active_engine().is_some() {
             return Vec::new();
         }
-        store.idle_journals(node_api::time::internal::system_time() - TRANSFER_IDLE_MIN)
+        store.idle_journals(node_api::time::system_time() - TRANSFER_IDLE_MIN)
     }
 }
 

@@ -11,7 +11,7 @@ use adapter_files::store::{Chunk, ChunkSink, Cutter, Hasher};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use futures::{Stream, StreamExt as _};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt as _;
@@ -105,7 +105,6 @@ impl ArtifactStore {
     }
 
     /// Stores all of `content`, enforcing the store's size limits. Blocking.
-    #[doc(hidden)]
     pub fn put_reader(&self, content: &mut dyn Read) -> Result<Stored, PutError> {
         let mut intake = Intake::new(self, self.promise_as_needed())?;
         each_chunk(content, |bytes| {
@@ -133,7 +132,7 @@ impl ArtifactStore {
             sync_path(&self.root().join("sha256"))?;
         }
         // The collector compares this with the node's time, which the kernel's clock may differ from.
-        File::open(from)?.set_modified(node_api::time::internal::system_time())?;
+        File::open(from)?.set_modified(node_api::time::system_time())?;
         std::fs::set_permissions(from, std::fs::Permissions::from_mode(0o400))?;
 
         // Under the lock, only the first of two concurrent writers counts the artifact, and the collector cannot delete

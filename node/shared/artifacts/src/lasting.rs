@@ -47,7 +47,6 @@ impl ArtifactStore {
     }
 
     /// A new id for the lasting pin of a workspace's inputs.
-    #[doc(hidden)]
     pub fn new_workspace_pin() -> TaskId {
         let mut id = Self::new_template_pin();
         id.0[..WORKSPACE.len()].copy_from_slice(&WORKSPACE);
@@ -55,7 +54,6 @@ impl ArtifactStore {
     }
 
     /// The ids of the lasting pins of workspaces.
-    #[doc(hidden)]
     pub fn workspace_pins(&self) -> Vec<TaskId> {
         self.all_lasting_pins().into_iter().filter(|id| id.0.starts_with(&WORKSPACE)).collect()
     }

@@ -24,7 +24,6 @@
 mod chunked;
 mod collector;
 mod deletion;
-#[doc(hidden)]
 pub mod downloads;
 mod draft;
 mod engine;
@@ -40,7 +39,6 @@ mod layout;
 mod limits;
 mod metering;
 pub mod metrics;
-#[doc(hidden)]
 pub mod names;
 mod objects;
 mod outages;
@@ -53,7 +51,6 @@ pub mod projects;
 mod proof;
 mod protocol;
 mod readback;
-#[doc(hidden)]
 pub mod reads;
 mod release;
 mod room;
@@ -69,26 +66,21 @@ mod verify;
 pub use collector::Retention;
 pub use deletion::Deletion;
 pub use draft::Stored;
+pub use engine::Engine;
 pub use error::PutError;
 pub use fetch::{ArtifactFetcher, ByteStream, FetchError, StreamOpener, Wanted};
 pub use folders::FolderError;
 pub use node_storage::encrypted::content::Content;
 pub use node_storage::encrypted::keys::OpenStoreError;
+pub use objects::ObjectStore;
 pub use pins::{PinOwner, Pins};
 pub use plain::PlainCopies;
 pub use progress::{Progress, ask_progress};
 pub use protocol::{TIMED_BYTES_MIN, Transfer, is_artifact_header};
+pub use readback::{PinnedArtifacts, Readback};
 pub use serve::ArtifactServer;
 pub use store::{ArtifactStore, StoreStats};
-
-/// Plumbing between the node's crates. This is no API: any release may change it.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::engine::Engine;
-    pub use crate::objects::ObjectStore;
-    pub use crate::readback::{PinnedArtifacts, Readback};
-    pub use crate::upkeep::Upkeep;
-}
+pub use upkeep::Upkeep;
 
 #[cfg(test)]
 mod tests;

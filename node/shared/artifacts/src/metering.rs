@@ -13,7 +13,6 @@ pub(crate) struct Counters(Mutex<BTreeMap<TaskId, Weak<AtomicU64>>>);
 
 impl ArtifactStore {
     /// Adds the bytes that are sent for `task` to `counter`, until that is dropped. Several tasks may share one.
-    #[doc(hidden)]
     pub fn count_sent(&self, task: TaskId, counter: &Arc<AtomicU64>) {
         let mut counters = lock(&self.inner.sent.0);
         counters.retain(|_, counter| counter.strong_count() > 0);

@@ -25,7 +25,6 @@ pub fn watch(metrics: &Metrics, artifacts: &Artifacts) {
 }
 
 /// Registers the storage engine's counter, which stays zero without an engine.
-#[doc(hidden)]
 pub fn watch_engine(metrics: &Metrics, engine: Option<&crate::engine::Engine>) {
     let counter = engine.map(|engine| engine.transferred_bytes.clone()).unwrap_or_default();
     let help = "Bytes that the node itself has read from or written to the storage engine";

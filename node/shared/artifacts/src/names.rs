@@ -18,7 +18,7 @@ use node_api::problem::{ApiError, Code};
 use node_http::caller::Caller;
 use node_http::state::AppState;
 use node_storage::{Table, tables};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,6 @@ pub(crate) const DOWNLOAD_WAIT: Duration = Duration::from_secs(24 * 3600);
 const SHA256_NAMES: Table<ContentDigest, ContentDigest> =
     Table::plain(tables::PLACE_NOTES).under(b"n").skipping_damaged();
 
-#[doc(hidden)]
 impl ArtifactStore {
     /// The SHA-256 that was stated for an artifact, if `digest` is its list name.
     pub fn stated_sha256(&self, digest: &ContentDigest) -> Option<ContentDigest> {
@@ -50,7 +49,6 @@ impl ArtifactStore {
     }
 }
 
-#[doc(hidden)]
 impl ProjectArtifacts {
     /// Takes uploads under list names once `ring_version` allows them.
     #[must_use]

@@ -25,7 +25,6 @@ pub(crate) struct Outages(Mutex<BTreeMap<TaskId, Outage>>);
 
 impl ArtifactStore {
     /// Records that a read for a run of `task` has just failed, and will be repeated.
-    #[doc(hidden)]
     pub fn note_outage(&self, task: TaskId, readers: Vec<MemberId>, cause: &str) {
         let mut outages = lock(&self.inner.outages.0);
         outages.retain(|_, outage| outage.failed_at.elapsed() < OVER_AFTER);
@@ -33,13 +32,11 @@ impl ArtifactStore {
     }
 
     /// Records that the run has its files.
-    #[doc(hidden)]
     pub fn end_outage(&self, task: TaskId) {
         lock(&self.inner.outages.0).remove(&task);
     }
 
     /// Why the run of `task` at `provider` waits. `None` if it does not, or the provider does not respond.
-    #[doc(hidden)]
     pub async fn outage_at(&self, mesh: &MeshHandle, provider: MemberId, task: TaskId) -> Option<String> {
         if provider == mesh.me() {
             return self.outage_for(provider, task);

@@ -73,13 +73,11 @@ fn precedes(part: Part, next: Part) -> bool {
 
 impl ArtifactStore {
     /// The link through which a run's ranks call the store. Use it only once the run's inputs are staged.
-    #[doc(hidden)]
     pub fn link_for(&self, key: RunKey) -> Arc<dyn StoreLink> {
         Arc::new(RankService { store: self.for_results(), key })
     }
 
     /// The time since the newest of these delivered parts was written. Blocking.
-    #[doc(hidden)]
     pub fn age_of_parts(&self, key: RunKey, parts: &[Part]) -> Option<Duration> {
         let known = self.parts_of(key);
         let known = lock(&known);
@@ -89,19 +87,16 @@ impl ArtifactStore {
     }
 
     /// Makes the ranks delete these step folders, when they next deliver a checkpoint. Blocking.
-    #[doc(hidden)]
     pub fn note_deleted_steps(&self, key: RunKey, steps: Vec<PathBuf>) {
         lock(&self.parts_of(key)).deleted_steps = steps;
     }
 
     /// Frees the space of those of these parts that were not delivered in full. Blocking.
-    #[doc(hidden)]
     pub fn abandon_parts(&self, key: RunKey, parts: &[Part]) {
         RankService { store: self.clone(), key }.discard(&self.parts_of(key), |part| parts.contains(&part));
     }
 
     /// Deletes the checkpoints that the ranks delivered before these, which are merged. Blocking.
-    #[doc(hidden)]
     pub fn release_parts_before(&self, key: RunKey, merged: &[Part]) -> io::Result<()> {
         let service = RankService { store: self.clone(), key };
         service.release(&self.parts_of(key), |_, label| merged.iter().any(|part| precedes(label.part, *part)))

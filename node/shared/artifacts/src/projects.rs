@@ -58,7 +58,6 @@ impl ProjectArtifacts {
     }
 
     /// The projects that have uploaded this content.
-    #[doc(hidden)]
     pub fn uploaders(&self, digest: &ContentDigest) -> Result<Vec<String>, ApiError> {
         UPLOADS.rows(&self.records).within(digest).keys().map(|key| Ok(key.map_err(failed)?.1)).collect()
     }

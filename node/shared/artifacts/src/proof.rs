@@ -7,7 +7,7 @@ use crate::fetch::{ArtifactFetcher, FetchError, STALL, StreamOpener, Wanted, bro
 use crate::protocol::{Answer, Challenge, Check, Extent};
 use crate::store::ArtifactStore;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use sha2::{Digest as _, Sha256};
 use std::io;
 use std::time::Duration;

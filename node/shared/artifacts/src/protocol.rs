@@ -2,7 +2,7 @@
 //! transfer the receiver sends back one byte so the sender can time it; neither side depends on that byte.
 
 use adapter_files::store::{ReadError, ReadFault};
-use consensus_core::codec;
+use consensus_base::codec;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -23,7 +23,6 @@ pub(crate) enum Disposal {
 
 impl ProjectArtifacts {
     /// See [`ArtifactStore::purging`].
-    #[doc(hidden)]
     #[must_use]
     pub fn purging(&self) -> Self {
         Self { store: self.store.purging(), ..self.clone() }
@@ -32,14 +31,12 @@ impl ProjectArtifacts {
 
 impl ArtifactStore {
     /// A handle whose removals leave no chunk waiting in an engine.
-    #[doc(hidden)]
     #[must_use]
     pub fn purging(&self) -> Self {
         Self { disposal: Disposal::Purge, ..self.clone() }
     }
 
     /// Deletes an artifact unless a pin names it or a writer is about to pin it, and returns its size. Blocking.
-    #[doc(hidden)]
     pub fn remove_if_unused(&self, digest: &ContentDigest) -> io::Result<u64> {
         self.remove_unused(self.pins(), digest)
     }

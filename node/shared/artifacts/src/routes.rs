@@ -66,7 +66,7 @@ async fn reusable_size(
     let store = artifacts.store.clone();
     let mut left = *budget;
     let verify = move || (store.verify_for_reuse(&digest, &mut left), left);
-    let verified = node_telemetry::internal::spawn_blocking(verify).await;
+    let verified = node_telemetry::spawn::spawn_blocking(verify).await;
     let (is_intact, left) = verified.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
 
     *budget = left;

@@ -12,7 +12,7 @@ use adapter_contract::sync::lock;
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use adapter_files::store::{Chunk, ChunkKey, ChunkSink, ChunkSource, Direct, FolderManifest, Naming, RunStore};
 use cpi::ids::ContentDigest;
-use node_api::time::internal::system_time;
+use node_api::time::system_time;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -82,14 +82,12 @@ impl Session {
 
 impl ArtifactStore {
     /// The store for the ranks of one run. All handles of a run share their state, until the run is unpinned.
-    #[doc(hidden)]
     pub fn run_store(&self, key: RunKey) -> Arc<dyn RunStore> {
         Arc::new(RunChunks { store: self.clone(), key, salt: self.objects().keys.salt_of(key) })
     }
 
     /// Lets a run read and reuse the chunks of an artifact until the node restarts. Returns the manifest if it is a
     /// folder. The caller has checked the run's right to it. Blocking.
-    #[doc(hidden)]
     pub fn share_with_run(&self, key: RunKey, digest: &ContentDigest) -> io::Result<Option<Arc<FolderManifest>>> {
         let Some(view) = self.view(digest)? else { return Ok(None) };
         let session = self.session(key);

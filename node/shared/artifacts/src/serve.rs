@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_mesh::{BulkHandler, BulkStream};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -63,7 +63,6 @@ impl ArtifactServer {
 
     /// Sends nothing of a task to a member for which `is_excluded` returns true, whatever the pins allow.
     #[must_use]
-    #[doc(hidden)]
     pub fn excluding(self, is_excluded: impl Fn(MemberId, TaskId) -> bool + Send + Sync + 'static) -> Self {
         Self { is_excluded: Arc::new(is_excluded), ..self }
     }

@@ -25,12 +25,12 @@ use crate::room::Refusals;
 use crate::usage::ProjectBytes;
 use adapter_contract::contract::RunKey;
 use adapter_files::space::Ledger;
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_storage::encrypted::cipher::content_length;
 use node_storage::encrypted::content::{Content, Source};
 use node_storage::encrypted::keys::{NodeKeys, OpenStoreError};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -197,19 +197,16 @@ impl ArtifactStore {
     }
 
     /// Keeps chunks in `engine` instead of on the disk. Call it once, before the store is used.
-    #[doc(hidden)]
     pub fn set_engine(&self, engine: Arc<dyn ObjectStore>) {
         self.objects().engine.get_or_init(|| engine);
     }
 
     /// Sets for how long the chunks of deleted artifacts stay in an engine.
-    #[doc(hidden)]
     pub fn set_keep_deleted_ms(&self, ms: u64) {
         self.objects().waiting.set_kept_ms(ms);
     }
 
     /// The number of chunks that stay in the engine only for backups. Blocking.
-    #[doc(hidden)]
     pub fn waiting_chunks(&self) -> u64 {
         self.objects().waiting_count()
     }
@@ -335,7 +332,7 @@ impl ArtifactStore {
         let mut pins = self.pins();
         let found = self.find(digest).filter(|_| opens);
         if let Some(Ok(file)) = found.as_ref().map(File::open) {
-            let _ = file.set_modified(node_api::time::internal::system_time());
+            let _ = file.set_modified(node_api::time::system_time());
             pins.claimed.insert(*digest);
         }
         found.is_some()

@@ -26,14 +26,12 @@ type Named = (ContentDigest, Arc<Summary>);
 
 impl ArtifactStore {
     /// The artifacts that could be twins of one of `digests`. Reads nothing.
-    #[doc(hidden)]
     pub fn possible_twins(&self, digests: &[ContentDigest]) -> Vec<ContentDigest> {
         let (_, others) = self.of_same_sizes(digests);
         others.into_iter().map(|(digest, _)| digest).collect()
     }
 
     /// Each of `digests` that has a twin, with that twin. Blocking.
-    #[doc(hidden)]
     pub fn twins(&self, digests: &[ContentDigest]) -> Vec<(ContentDigest, ContentDigest)> {
         let (given, others) = self.of_same_sizes(digests);
         let all: Vec<&Named> = given.iter().chain(&others).collect();
@@ -48,7 +46,6 @@ impl ArtifactStore {
     }
 
     /// Each large file of `digests` that a larger artifact contains, with that artifact. Reads only lists. Blocking.
-    #[doc(hidden)]
     pub fn containers(&self, digests: &[ContentDigest]) -> Vec<(ContentDigest, ContentDigest)> {
         let mut found = Vec::new();
         for digest in digests {

@@ -126,8 +126,7 @@ impl Upkeep {
         if !marker.exists() {
             std::fs::write(&marker, [])?;
         }
-        let age =
-            node_api::time::internal::system_time().duration_since(marker.metadata()?.modified()?).unwrap_or_default();
+        let age = node_api::time::system_time().duration_since(marker.metadata()?.modified()?).unwrap_or_default();
         Ok(age >= MIGRATION_AFTER || self.store.objects().active_engine().is_some())
     }
 }

@@ -12,7 +12,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_api::problem::ApiError;
 use node_api::quotas;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -202,7 +202,6 @@ impl ArtifactStore {
 
     /// What an artifact adds to a project's stored bytes. For a folder in chunks that is what it stores, so holes and
     /// further names of a file add next to nothing.
-    #[doc(hidden)]
     pub fn counted_size(&self, digest: &ContentDigest) -> Option<u64> {
         let size_bytes = self.size(digest)?;
         let Some(folder) = self.catalog().get(digest).filter(|summary| summary.form != Form::File) else {

@@ -69,13 +69,11 @@ impl ArtifactStore {
     ///
     /// # Errors
     /// It cannot be checked now, as when the storage engine is down.
-    #[doc(hidden)]
     pub fn verify(&self, digest: &ContentDigest) -> io::Result<bool> {
         self.verify_paced(digest, &mut |_| Ok(()))
     }
 
     /// Like [`Self::verify`], and calls `pace` with the length of each read. That may sleep, or fail to end the check.
-    #[doc(hidden)]
     pub fn verify_paced(&self, digest: &ContentDigest, pace: Pace<'_>) -> io::Result<bool> {
         // A slow reader would keep the space of a deleted artifact for hours.
         let mut while_stored = |bytes: u64| -> io::Result<()> {

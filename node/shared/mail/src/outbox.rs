@@ -4,7 +4,7 @@ use crate::relay::{Relay, SendError, SetupError, is_address};
 use consensus_store::{RecordBatch, Records, StoreError};
 use jiff::{SignedDuration, Timestamp};
 use node_alerts::{Alerts, NewAlert};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_config::MailSection;
 use node_storage::{Table, tables};
 use node_telemetry::metrics::Metrics;

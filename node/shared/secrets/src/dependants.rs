@@ -5,7 +5,7 @@ use crate::store::{STORAGE, uses_s3};
 use async_trait::async_trait;
 use cpi::task::job::TaskDocument;
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Kind, Object, Source, unreadable};
+use node_dependencies::{Kind, Object, Source, unreadable};
 use node_storage::{Table, tables};
 
 /// The rows are not decoded, so that a damaged secret can be deleted.

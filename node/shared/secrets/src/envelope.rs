@@ -9,7 +9,7 @@ use adapter_contract::job::RunSecrets;
 use adapter_contract::vault::Secret;
 use chacha20poly1305::aead::{Aead as _, KeyInit as _, Payload};
 use chacha20poly1305::{ChaCha20Poly1305, Key, Nonce};
-use consensus_core::codec;
+use consensus_base::codec;
 use ed25519_dalek::{SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

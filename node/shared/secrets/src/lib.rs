@@ -12,9 +12,7 @@ mod envelope;
 pub mod routes;
 mod store;
 
-#[doc(hidden)]
 pub use dependants::names_used_by;
 pub use envelope::Envelope;
-#[doc(hidden)] // for services
 pub use store::revision_of_secrets;
 pub use store::{Secrets, check_available};

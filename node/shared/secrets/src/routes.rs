@@ -8,7 +8,7 @@ use node_api::access::Permission;
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, FieldError};
 use node_api::secrets::{SecretValue, SecretView, check_name, check_value};
-use node_dependencies::internal::{Kind, Mode, Removal};
+use node_dependencies::{Kind, Mode, Removal};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;

@@ -9,7 +9,7 @@ use cpi::task::job::TaskDocument;
 use node_api::access::{DEFAULT_PROJECT, Owner};
 use node_api::problem::{ApiError, Code};
 use node_api::secrets::SecretView;
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -108,7 +108,6 @@ impl Secrets {
     }
 
     /// The project and name of every secret whose row can be decoded.
-    #[doc(hidden)]
     pub fn all_names(&self) -> Vec<(String, String)> {
         SECRETS.rows(&self.records).keys().flatten().collect()
     }

@@ -15,7 +15,6 @@ const REPLY_BYTES_MAX: usize = 16 << 10;
 
 /// Why a request was not accepted. The text never contains the URL, which may hold a secret.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Failure {
     /// No message would get through now.
     #[error("{0}")]

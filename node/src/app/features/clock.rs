@@ -1,7 +1,7 @@
 //! The clock's guard. It is opened before everything else, and gets its peers and alerts here.
 
 use crate::app::App;
-use node_clock::internal::{Clock, ClockParts};
+use node_clock::{Clock, ClockParts};
 
 pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
     let parts = ClockParts { mesh: app.mesh.clone(), members: app.get()?, alerts: app.get()? };

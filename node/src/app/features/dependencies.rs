@@ -1,11 +1,11 @@
 //! The record of what depends on what, and the watches that tell owners of their losses.
 
 use crate::app::App;
-use consensus_core::registry::Standing;
+use consensus_registry::Standing;
 use cpi::ids::MemberId;
 use node_alerts::{Alerts, Fault};
 use node_billing::{Bookings, Reservations};
-use node_dependencies::internal::{Dependencies, Source};
+use node_dependencies::{Dependencies, Source};
 use node_membership::roster::Members;
 use node_services::Services;
 use node_telemetry::background;

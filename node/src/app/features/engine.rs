@@ -3,11 +3,11 @@
 use crate::app::App;
 use node_alerts::{Alerts, Fault, NewAlert};
 use node_api::storage::{ENGINE_ADVICE, NOT_OWNER_ADVICE};
-use node_artifacts::internal::Engine;
+use node_artifacts::Engine;
 use node_standby::Standby;
 use node_storage::gate;
 use node_telemetry::background;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 

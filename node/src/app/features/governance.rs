@@ -4,7 +4,7 @@ use crate::app::App;
 use anyhow::Context as _;
 use node_alerts::{Alerts, Fault};
 use node_api::proposals::{GovernanceView, MarginState, ProposalKind, ProposalState, ProposalView};
-use node_membership::internal::{Governance, GovernanceParts};
+use node_membership::{Governance, GovernanceParts};
 use node_telemetry::background;
 use std::sync::Arc;
 use std::time::Duration;

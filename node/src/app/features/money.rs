@@ -3,7 +3,7 @@
 use crate::app::App;
 use anyhow::Context as _;
 use consensus_billing::measure::Basis;
-use consensus_core::internal::{BookingTerms, CancellationTerms};
+use consensus_core::negotiation::{BookingTerms, CancellationTerms};
 use node_alerts::Alerts;
 use node_billing::budgets::Budgets;
 use node_billing::tariffs::TariffService;

@@ -2,9 +2,8 @@
 
 use crate::app::App;
 use anyhow::Context as _;
-use consensus_core::registry::Standing;
-use node_backup::CatchUp;
-use node_backup::internal::{Depositor, Holder, Schedule};
+use consensus_registry::Standing;
+use node_backup::{CatchUp, Depositor, Holder, Schedule};
 use node_billing::{Accounts, Bookings};
 use node_membership::roster::Members;
 use node_registry::dictionary::DictionaryService;

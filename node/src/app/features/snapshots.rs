@@ -10,7 +10,7 @@ use node_api::datasets::DatasetView;
 use node_api::problem::{ApiError, Code};
 use node_api::volume_snapshots::{SnapshotOrder, SnapshotPrice, VolumeSnapshotSettings};
 use node_datasets::Datasets;
-use node_dependencies::internal::{Dependencies, Kind};
+use node_dependencies::{Dependencies, Kind};
 use node_tasks::service::NewTask;
 use node_tasks::service::{TaskError, TaskService};
 use node_volumes::snapshots::{SnapshotPorts, Snapshots, TaskOutcome};

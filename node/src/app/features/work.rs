@@ -4,7 +4,7 @@ use crate::app::App;
 use crate::app::placement::{Placement, PlacementParts, storage};
 use anyhow::Context as _;
 use consensus_core::negotiation::{HostInput, Input, LeasePhase, Message};
-use consensus_core::registry::Standing;
+use consensus_registry::Standing;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::projects::ProjectArtifacts;
@@ -164,7 +164,7 @@ pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
     let tasks = Arc::clone(placement.negotiation.read_model());
     let streams = node_streams::Streams::new(app.mesh.clone(), members, tasks, provider);
     let streams = app.provide(streams.with_direct(app.config.transfers.direct));
-    app.provide(node_streams::internal::Apps::new(streams, app.config.apps.domain.clone()));
+    app.provide(node_streams::Apps::new(streams, app.config.apps.domain.clone()));
     Ok(())
 }
 

@@ -1,6 +1,5 @@
 //! Sets up the node's log on standard error, as `[log]` configures.
 
-mod old_targets;
 mod repeats;
 
 use node_config::{LogConfig, LogFormat};
@@ -14,7 +13,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 /// # Errors
 /// `log.level` is not a valid filter, or logging was already set up.
 pub fn start_tracing(config: &LogConfig) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_new(old_targets::translate(&config.level))?;
+    let filter = EnvFilter::try_new(&config.level)?;
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let started = match config.format {
         LogFormat::Text => builder

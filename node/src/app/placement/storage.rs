@@ -2,11 +2,10 @@
 
 use consensus_core::negotiation::HostInput;
 use consensus_store::Records;
-use node_api::time::internal::system_time;
-use node_artifacts::internal::Upkeep;
-use node_artifacts::{ArtifactStore, Retention};
+use node_api::time::system_time;
+use node_artifacts::{ArtifactStore, Retention, Upkeep};
 use node_storage::gate::{self, Action};
-use node_storage::internal::restore::is_catching_up;
+use node_storage::restore::is_catching_up;
 use node_tasks::negotiation::{NegotiationHandle, TaskReadModel};
 use node_telemetry::background;
 use std::io;

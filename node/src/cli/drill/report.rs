@@ -3,7 +3,7 @@
 use node_backup::Manifest;
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Format, Kind, Output, column, print};
-use node_storage::internal::RowCounts;
+use node_storage::RowCounts;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 

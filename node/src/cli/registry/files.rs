@@ -1,6 +1,6 @@
 //! Inspects and verifies registry snapshots and state directories offline, without a running node.
 
-use consensus_core::registry::{RegistryReader, StatisticsDimension};
+use consensus_registry::{RegistryReader, StatisticsDimension};
 use consensus_store::Checkpoint;
 use cpi::dictionary::Dictionary;
 use cpi::identifier::Relayed;
@@ -39,7 +39,7 @@ fn find_state(dir: &Path) -> Option<PathBuf> {
 }
 
 /// The members in a registry state that passes [`verify`].
-pub fn verified_members(dir: &Path) -> Result<Vec<consensus_core::registry::MemberRecord>, CliError> {
+pub fn verified_members(dir: &Path) -> Result<Vec<consensus_registry::MemberRecord>, CliError> {
     verify(dir)?;
     Ok(open(dir)?.1.members())
 }
@@ -88,7 +88,7 @@ pub fn verify(dir: &Path) -> Result<Value, CliError> {
     };
     let mut problems: Vec<String> = Vec::new();
     let (mut registered, mut scanned) = (0_u64, 0_u64);
-    let mut query = consensus_core::registry::SearchQuery { retired: true, limit: 1000, ..Default::default() };
+    let mut query = consensus_registry::SearchQuery { retired: true, limit: 1000, ..Default::default() };
     loop {
         let page = reader.search(&query, &dictionary);
         for record in &page.items {
@@ -98,7 +98,7 @@ pub fn verify(dir: &Path) -> Result<Value, CliError> {
                 // A later format version: the owner supplied the key, and the totals exclude it.
                 Ok(Relayed::Newer(_)) => {}
                 Ok(Relayed::Known(cpi)) => {
-                    registered += u64::from(record.state == consensus_core::registry::IdentifierState::Registered);
+                    registered += u64::from(record.state == consensus_registry::IdentifierState::Registered);
                     if cpi.stable_key() != record.key {
                         problems.push(format!("{}: its text has key {}", record.key, cpi.stable_key()));
                     }

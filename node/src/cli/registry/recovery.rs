@@ -3,13 +3,13 @@
 use super::files;
 use crate::cli::daemon::{NodeArgs, folder};
 use clap::Args;
-use consensus_core::registry::Refusal;
 use consensus_raft::RecoverError;
+use consensus_registry::Refusal;
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
 use node_cli::{Context, confirm, encode};
-use node_membership::internal::{CanvassError, recover_with_members};
 use node_membership::recovery::{RecoveryError, restore as restore_in};
+use node_membership::{CanvassError, recover_with_members};
 use node_storage::folder::DataFolder;
 use serde_json::json;
 use std::path::PathBuf;

@@ -9,7 +9,7 @@ use cpi::resource::{GIB, Quantity};
 use node_cli::machine::{self, Machine};
 use node_cli::output::bytes;
 use node_cli::{CliError, Context, installed};
-use node_commands::internal::{Address, Host};
+use node_commands::{Address, Host};
 use node_config::internal::Config;
 use node_membership::join::Membership;
 use std::io::{IsTerminal as _, Write as _};

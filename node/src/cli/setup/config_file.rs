@@ -5,7 +5,7 @@ use super::conflict;
 use anyhow::Context as _;
 use cpi::dictionary::Dictionary;
 use node_cli::CliError;
-use node_commands::internal::Host;
+use node_commands::Host;
 use node_config::ConfigInput;
 use node_config::internal::Config;
 use node_membership::join::Membership;

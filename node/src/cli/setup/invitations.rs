@@ -103,7 +103,7 @@ pub(super) async fn write(
     }
 
     if is_join_pending {
-        node_commands::internal::warn_if_unreachable(client, output).await;
+        node_commands::warn_if_unreachable(client, output).await;
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use consensus_core::legacy::{PENDING_ON_PLATFORM, PLATFORM_DOWN};
 use consensus_core::negotiation::start_failure;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::DurationText;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -4,10 +4,10 @@ use crate::images::ImagePins;
 use crate::review::{Reviewer, RoomCheck, RunEnding, VerdictSink};
 use crate::shared::FolderSource;
 use adapter_contract::contract::{Adapter, RunKey};
+use consensus_base::shared::Shared;
 use consensus_core::admission::RunKind;
-use consensus_core::internal::Shared;
 use consensus_core::negotiation::HostInput;
-use consensus_gang::internal::Verdict;
+use consensus_gang::Verdict;
 use cpi::resource::PoolSpec;
 use cpi::task::job::{JobFeatures, TaskDocument};
 use std::collections::BTreeMap;
@@ -78,19 +78,16 @@ impl Backends {
     }
 
     /// Replaces the images, by pool, of the tasks that name none.
-    #[doc(hidden)]
     pub fn set_default_images(&self, images: BTreeMap<String, String>) {
         self.write(|inner| inner.default_images = images);
     }
 
     /// Gives all runs the variables that name the region's package mirrors.
-    #[doc(hidden)]
     pub fn set_mirrors(&self, variables: BTreeMap<String, String>) {
         self.write(|inner| inner.mirrors = variables);
     }
 
     /// Gives the builds of environments the variables that name the region's proxy.
-    #[doc(hidden)]
     pub fn set_build_proxy(&self, variables: BTreeMap<String, String>) {
         self.write(|inner| inner.build_proxy = variables);
     }
@@ -103,7 +100,6 @@ impl Backends {
     }
 
     /// Makes the executor read the kind of each run with `lookup`.
-    #[doc(hidden)]
     pub fn read_kinds_with(&self, lookup: impl Fn(RunKey) -> Option<RunKind> + Send + Sync + 'static) {
         self.write(|inner| inner.kind_lookup = Some(Arc::new(lookup)));
     }
@@ -120,13 +116,11 @@ impl Backends {
     }
 
     /// Gives `sink` the verdict on each run that fails, before its end is reported.
-    #[doc(hidden)]
     pub fn send_verdicts_to(&self, sink: VerdictSink) {
         self.write(|inner| inner.verdict_sink = Some(sink));
     }
 
     /// Lets a pending run keep its place in its platform's queue while `check` finds no other pool for it.
-    #[doc(hidden)]
     pub fn check_room_with(&self, check: RoomCheck) {
         self.write(|inner| inner.room_check = Some(check));
     }
@@ -137,7 +131,6 @@ impl Backends {
     }
 
     /// Pins the images of tasks. Call it before the executor starts.
-    #[doc(hidden)]
     pub fn pin_images_with(&self, pins: Arc<dyn ImagePins>) {
         self.write(|inner| inner.image_pins = Some(pins));
     }

@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{JobFeatures, TaskDocument};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,6 @@ impl CacheEntry {
     }
 
     /// Lets it share identical files with the other folders of `lineage`, which must all have one owner.
-    #[doc(hidden)]
     pub fn in_lineage(self, lineage: Option<ContentDigest>) -> Self {
         Self { lineage, ..self }
     }
@@ -84,7 +83,6 @@ impl RegionCache {
     }
 
     /// Names the built-in backend of workers, which needs no stored archives.
-    #[doc(hidden)]
     pub fn with_workers_backend(self, workers_backend: Option<&'static str>) -> Self {
         Self { workers_backend, ..self }
     }

@@ -12,12 +12,12 @@ use adapter_contract::contract::{Adapter, RunInput, RunKey, RunRequest};
 use adapter_contract::job::{RunArchive, RunOptions, RunSecrets};
 use adapter_files::checkpoint::{RESTORED_ASIDE, RESTORED_INPUT};
 use async_trait::async_trait;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{ContentDigest, Fence, MemberId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
 use node_artifacts::ArtifactStore;
-use node_telemetry::internal::{spawn_blocking, spawn_task};
+use node_telemetry::spawn::{spawn_blocking, spawn_task};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -59,7 +59,6 @@ pub trait CheckpointTransfer: Send + Sync {
     async fn save(&self, run: SavingRun);
 
     /// Like `save`, and keeps the number of the backend's latest checkpoint in `latest`.
-    #[doc(hidden)]
     async fn save_observed(&self, run: SavingRun, latest: Arc<AtomicU64>) {
         let _ = latest;
         self.save(run).await;

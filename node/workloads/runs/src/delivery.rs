@@ -9,7 +9,7 @@ use adapter_files::store::Naming;
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use node_artifacts::{ArtifactStore, Stored};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};

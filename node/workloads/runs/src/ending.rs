@@ -8,7 +8,7 @@ use crate::judging::Judging;
 use adapter_contract::contract::{RunEnd, RunKey, Usage};
 use consensus_core::negotiation::{is_start_failure, start_failure};
 use cpi::reason::{Reason, ReasonCode};
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
 
 impl RunExecutor {

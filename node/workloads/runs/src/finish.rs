@@ -15,7 +15,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::Durability;
 use futures::StreamExt as _;
 use node_artifacts::{ArtifactStore, PinOwner, PutError, Stored};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use crate::job::{Done, Phase};
 use adapter_contract::contract::{Adapter, RunKey, RunState, RunStatus};
 use node_artifacts::PinOwner;
 use node_storage::gate::{self, Action};
-use node_telemetry::internal::{spawn_blocking, spawn_task};
+use node_telemetry::spawn::{spawn_blocking, spawn_task};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -6,7 +6,7 @@
 use crate::channel::RunLease;
 use crate::job::{Done, Job};
 use adapter_contract::contract::{Adapter, RunKey};
-use adapter_contract::internal::{is_image_digest, pinned_image};
+use adapter_contract::{is_image_digest, pinned_image};
 use async_trait::async_trait;
 use cpi::reason::{Reason, ReasonCode};
 use std::sync::Arc;

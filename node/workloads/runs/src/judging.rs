@@ -6,7 +6,7 @@ use crate::review::RunEnding;
 use adapter_contract::contract::{Adapter, RunKey};
 use adapter_contract::sync::lock;
 use consensus_core::negotiation::HostInput;
-use consensus_gang::internal::{EndCause, Verdict, judge};
+use consensus_gang::{EndCause, Verdict, judge};
 use cpi::reason::Reason;
 use std::sync::Arc;
 use std::time::Duration;

@@ -48,17 +48,11 @@ mod table;
 pub mod usage;
 
 pub use consensus_core::legacy::waiting_reason;
+pub use delivery::{StoredCheckpoint, store_checkpoint};
 pub use executor::{ExecutorParts, ExecutorSettings, PendingLimit, RunExecutor};
-#[doc(hidden)] // for `node-tasks`
 pub use images::ImagePins;
 pub use outage::wait_for_backend;
 pub use table::{RunSnapshot, RunTable};
-
-/// Plumbing between Causeway's crates.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::delivery::{StoredCheckpoint, store_checkpoint};
-}
 
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,6 @@
 //!
 //! After a run ends, its logs are read from the origin's artifact store instead.
 
-#[doc(hidden)]
 pub mod ranks;
 pub mod size;
 pub(crate) mod store;
@@ -11,8 +10,8 @@ pub(crate) mod store;
 use crate::RunTable;
 use adapter_contract::contract::{LogChunk, LogStream, RunKey};
 use adapter_files::log::Part;
-use consensus_core::codec;
-use consensus_core::codec::CodecError;
+use consensus_base::codec;
+use consensus_base::codec::CodecError;
 use consensus_core::legacy::{self, UNKNOWN_RUN};
 use cpi::ids::MemberId;
 use node_mesh::{CallError, Codec, Endpoint, MeshError, MeshHandle, MessageError, Route, StreamClass};

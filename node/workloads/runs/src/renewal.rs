@@ -3,7 +3,7 @@
 use crate::executor::RunExecutor;
 use crate::job::{Done, Job, Phase};
 use adapter_contract::contract::{Adapter, RunKey, RunState};
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use consensus_core::negotiation::FileRef;
 use cpi::ids::MemberId;
 use cpi::task::job::{JobFeatures, TaskDocument};
 use node_artifacts::{ArtifactStore, PutError};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use tokio::io::AsyncReadExt as _;
 
 /// Adds the reserved outputs to a request, if its backend can return archives.

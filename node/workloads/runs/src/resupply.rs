@@ -4,7 +4,7 @@
 use crate::executor::RunExecutor;
 use crate::stage;
 use adapter_contract::contract::{RunKey, RunState};
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 

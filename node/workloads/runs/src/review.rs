@@ -2,7 +2,7 @@
 //! the task.
 
 use adapter_contract::contract::RunKey;
-use consensus_gang::internal::Verdict;
+use consensus_gang::Verdict;
 use cpi::reason::Reason;
 use futures::future::BoxFuture;
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,6 @@ use std::time::Instant;
 
 /// A run that has ended, or that its backend refused.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct RunEnding {
     /// The run.
     pub key: RunKey,
@@ -21,13 +20,10 @@ pub struct RunEnding {
     /// `None` if it succeeded.
     pub failure: Option<Reason>,
     /// The cause of that failure, as far as it is known without the machines' checks.
-    #[doc(hidden)]
     pub suspected: Option<Verdict>,
     /// It was stopped at its `stall_timeout`.
-    #[doc(hidden)]
     pub has_stalled: bool,
     /// Where the reviewer puts the faults that it finds.
-    #[doc(hidden)]
     pub host_faults: Arc<Mutex<Vec<Verdict>>>,
 }
 
@@ -35,9 +31,7 @@ pub struct RunEnding {
 pub type Reviewer = Arc<dyn Fn(RunEnding) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Gives the negotiator a run's verdict, and returns the final one. The end is reported after that.
-#[doc(hidden)]
 pub type VerdictSink = Arc<dyn Fn(RunKey, Verdict) -> BoxFuture<'static, Verdict> + Send + Sync>;
 
 /// Asks the negotiator whether another pool has room for a run's task.
-#[doc(hidden)]
 pub type RoomCheck = Arc<dyn Fn(RunKey) -> BoxFuture<'static, bool> + Send + Sync>;

@@ -10,7 +10,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::is_run_path;
 use cpi::task::job::TaskDocument;
 use node_artifacts::{ArtifactStore, PinOwner, PutError};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -28,8 +28,7 @@ pub struct StagingRun {
 }
 
 impl StagingRun {
-    /// A run whose reports are dropped, for the tests of a [`FolderSource`]. No API.
-    #[doc(hidden)]
+    /// A run whose reports are dropped, for the tests of a [`FolderSource`].
     pub fn without_executor(lease: RunLease, spec: Arc<TaskDocument>, adapter: Arc<dyn Adapter>) -> Self {
         Self { lease, spec, adapter, done: mpsc::unbounded_channel().0 }
     }
@@ -42,7 +41,6 @@ impl StagingRun {
 
 /// How a run gets a folder.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum Delivery {
     /// Without a copy.
     Mount(RunMount),

@@ -4,11 +4,11 @@
 use crate::channel::RunLease;
 use crate::shared::StagingRun;
 use adapter_contract::contract::{RunInput, RunOutput, RunRequest, RunVolume};
-use adapter_contract::internal::{CONFINED_CHIPS_VARIABLE, SHARED_FOLDER_VARIABLE};
 use adapter_contract::job::{
     ARGS_VARIABLE, CHECKPOINT_PATHS_VARIABLE, GRACE_VARIABLE, ORIGIN_VARIABLE, RunCheckpoint, RunOptions, USER_VARIABLE,
 };
 use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE, WORKSPACE_STORAGE_VARIABLE, WORKSPACE_VARIABLE};
+use adapter_contract::{CONFINED_CHIPS_VARIABLE, SHARED_FOLDER_VARIABLE};
 use adapter_files::checkpoint::Selection;
 use adapter_files::folder::{Manifest, digest_of};
 use adapter_files::store::ReadFault;
@@ -20,7 +20,7 @@ use cpi::task::job::TaskDocument;
 use cpi::task::{InputFile, ScratchVolume, is_run_path, is_volume_name};
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PlainCopies, PutError, Wanted, reads};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

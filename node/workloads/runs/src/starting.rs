@@ -13,7 +13,7 @@ use crate::table::RunSnapshot;
 use adapter_contract::contract::{AdapterError, RunKey};
 use consensus_core::negotiation::start_failure;
 use cpi::reason::{Reason, ReasonCode};
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;

@@ -8,7 +8,7 @@ use adapter_contract::contract::{Adapter, AdapterError, RunKey, RunRequest, RunS
 use adapter_contract::job::RunOptions;
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::ArtifactStore;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -35,7 +35,6 @@ pub enum DepartureCause {
 
 impl TaskService {
     /// Asks `provider` which of `tasks` must leave. A release before 0.4.0 gives no notice.
-    #[doc(hidden)]
     pub async fn departures(&self, provider: MemberId, tasks: &BTreeSet<TaskId>) -> Result<Vec<Departure>, CallError> {
         match self.parts.mesh.call(DEPARTURES, provider, tasks).await {
             Err(CallError::Unsupported { .. }) => Ok(Vec::new()),
@@ -44,7 +43,6 @@ impl TaskService {
     }
 
     /// The region of a task's current run.
-    #[doc(hidden)]
     pub fn provider_of(&self, id: TaskId) -> Option<MemberId> {
         let task = self.read_model().task(id).ok()??;
         task.custody.binding.as_ref().map(|binding| binding.provider)

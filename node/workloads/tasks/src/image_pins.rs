@@ -1,7 +1,7 @@
 //! Carries the digest of a task's image between its bound run and its holder, which stores it with the task.
 
 use crate::run_peers::{RunPeers, not_bound};
-use adapter_contract::internal::is_image_digest;
+use adapter_contract::is_image_digest;
 use async_trait::async_trait;
 use consensus_core::negotiation::{Attempt, HostInput, read_document};
 use cpi::ids::MemberId;

@@ -26,10 +26,8 @@ pub trait RunObserver: Send + Sync {
     /// The custodians have saved a checkpoint of a run in this region. It may be repeated.
     fn saved(&self, _run: Attempt, _checkpoint: CheckpointMark) {}
     /// The buyer of a run in this region has agreed to pay for more bytes of its checkpoints.
-    #[doc(hidden)]
     fn sold_copy(&self, _run: Attempt, _bytes: u64) {}
     /// This region has received more bytes of checkpoints that the run's terms count as egress.
-    #[doc(hidden)]
     fn bought_copy(&self, _run: Attempt, _bytes: u64) {}
 }
 

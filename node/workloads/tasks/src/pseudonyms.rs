@@ -8,8 +8,8 @@
 //! its pseudonym is random, and the other half authenticates the first.
 
 use adapter_contract::sync::lock;
+use consensus_base::time::Timestamp;
 use consensus_core::admission::{Guest, Pseudonym};
-use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
 use hmac::{Hmac, Mac as _};

@@ -137,7 +137,6 @@ pub trait SpendingGate: Send + Sync {
 
 impl NegotiationHandle {
     /// Only the first call counts. The handle does not keep the gate alive, because the gate has a handle too.
-    #[doc(hidden)]
     pub fn spend_through(&self, gate: &Arc<dyn SpendingGate>) {
         let _ = self.gate.set(Arc::downgrade(gate));
     }
@@ -147,13 +146,11 @@ impl NegotiationHandle {
     }
 
     /// Whether a request of `project` that commits nothing has to be priced at all.
-    #[doc(hidden)]
     pub fn requires_approvals(&self, project: &str) -> bool {
         self.spending_gate().is_some_and(|gate| gate.requires_approvals(project))
     }
 
     /// What `spend` costs, and whether [`Self::reserve`] would refuse it. Changes nothing.
-    #[doc(hidden)]
     pub async fn estimate(&self, spend: &Spend) -> EstimateView {
         match self.spending_gate() {
             Some(gate) => gate.estimate(spend).await,
@@ -162,7 +159,6 @@ impl NegotiationHandle {
     }
 
     /// See [`SpendingGate::reserve_growth`].
-    #[doc(hidden)]
     pub async fn reserve_growth(&self, machine: TaskId, need: Option<Quantity>) -> Result<Reservation, Reason> {
         match self.spending_gate() {
             Some(gate) => gate.reserve_growth(machine, need).await,
@@ -172,7 +168,6 @@ impl NegotiationHandle {
 
     /// Sets the commitments of `spend` aside. It is refused if a hard limit does not cover them, or if it lacks an
     /// approval, which is then requested.
-    #[doc(hidden)]
     pub async fn reserve(&self, spend: &Spend) -> Result<Reservation, Reason> {
         match self.spending_gate() {
             Some(gate) => gate.reserve(spend).await,

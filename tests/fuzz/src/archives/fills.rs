@@ -6,7 +6,7 @@ use crate::jail::{ROOT, confined, tree};
 use crate::{SEPARATOR, Target, parts, tagged};
 use adapter_contract::contract::RunInput;
 use adapter_contract::job::FolderParts;
-use adapter_files::cache::internal::{Filling, StreamedParts};
+use adapter_files::cache::{Filling, StreamedParts};
 use cpi::ids::ContentDigest;
 use std::path::{Path, PathBuf};
 

@@ -3,14 +3,14 @@
 use super::holder::{Holder, ME, TASK};
 use crate::peers::{CATALOGUE_VERSION, MEMBER, encode};
 use crate::{SEPARATOR, parts, tagged};
+use consensus_base::codec;
+use consensus_base::time::Timestamp;
 use consensus_core::catalogue::PoolTerms;
-use consensus_core::codec;
 use consensus_core::custody::Binding;
 use consensus_core::extension::{Extensions, tags};
 use consensus_core::negotiation::{
     Attempt, Cause, ChargedRun, ChargingTerms, Ended, Input, Message, Progress, RunOutcome, SpotTerms, Target,
 };
-use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, LeaseId};
 use cpi::reason::ReasonCode;
 use serde::Serialize;

@@ -2,13 +2,13 @@
 
 use crate::peers::MEMBER;
 use bytes::Bytes;
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_core::custody::{Binding, CustodyRecord, Durability};
 use consensus_core::extension::Extensions;
 use consensus_core::negotiation::{
     Action, Input, Need, NegotiationConfig, Negotiator, Record, Restored, RestoredTask, Row, RowExtensions, TaskRecord,
     TaskState, read_document,
 };
-use consensus_core::time::{Monotonic, Now, Timestamp};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::resource::RegionPlace;

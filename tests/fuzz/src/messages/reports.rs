@@ -3,9 +3,9 @@
 use super::holder::Holder;
 use crate::peers::{MEMBER, catalogue_rows, encode};
 use crate::{SEPARATOR, parts, tagged};
+use consensus_base::time::Monotonic;
 use consensus_core::catalogue::{Report, Subscriber, Update};
 use consensus_core::extension::Extensions;
-use consensus_core::time::Monotonic;
 use cpi::ids::ContentDigest;
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! What a standby receives: the stream of records and files, heartbeats, and the registry's records.
 
 use crate::{SEPARATOR, parts, tagged};
-use consensus_core::pair::{Command, Input, NodeId, Pair, State, Timing};
-use consensus_core::time::Monotonic;
+use consensus_base::time::Monotonic;
+use consensus_registry::pair::{Command, Input, NodeId, Pair, State, Timing};
 use node_standby::fuzzing::read_request;
 use std::path::{Component, Path};
 

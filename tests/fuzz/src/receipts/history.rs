@@ -1,6 +1,7 @@
 //! An honest exchange between a buyer and a provider, recorded before each message: runs across the end of a month, a
 //! wrong price, a disputed correction, a statement and a payment.
 
+use consensus_base::time::Timestamp;
 use consensus_billing::memory::{Contents, MemoryStore};
 use consensus_billing::money::{Currency, Money};
 use consensus_billing::observation::{Award, Ending, Observation, Outcome, TaskFacts, TaskProgress};
@@ -9,7 +10,6 @@ use consensus_billing::period::Calendar;
 use consensus_billing::rating::Terms;
 use consensus_billing::receipt::Message;
 use consensus_billing::{Billing, Commit, Config, DAY_MS, Identity, ReceiveError, SettlementConfig};
-use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::Quantity;
 use cpi::run::RunId;

@@ -1,9 +1,9 @@
 //! Signs billing messages as a hostile peer would: a second implementation of the format, with no checks of the content.
 
 use super::history::{FEDERATION, key};
+use consensus_base::codec;
 use consensus_billing::proof::{Hash, Signature};
 use consensus_billing::receipt::{Message, SignedReceipt, Verdict};
-use consensus_core::codec;
 use cpi::ids::MemberId;
 use ed25519_dalek::Signer as _;
 use serde::Serialize;

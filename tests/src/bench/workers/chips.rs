@@ -4,7 +4,7 @@ use super::stand_in::StandIn;
 use super::{FILL_TIMEOUT, POOL, REQUESTS_AT_ONCE, enrolled, pool_of};
 use crate::ports::Port;
 use crate::ring::{Ring, RingOptions, items, until};
-use adapters::plugin::serve_dialled;
+use adapter_protocol::plugin::serve_dialled;
 use anyhow::Context as _;
 use cpi::resource::{ChipKind, ChipModel};
 use futures::{StreamExt as _, TryStreamExt as _};

@@ -7,7 +7,7 @@ use adapter_contract::contract::{
 use adapter_contract::host::{ChipReport, HostReport, HostRequest};
 use adapter_contract::sync::lock;
 use adapter_contract::usage::Sample;
-use adapters::plugin::Backend;
+use adapter_protocol::plugin::Backend;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
 use cpi::resource::{Firmness, PoolSpec};

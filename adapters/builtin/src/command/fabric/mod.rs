@@ -10,8 +10,8 @@ mod warnings;
 
 use super::variables::{Variables, add_task, number, text};
 use adapter_contract::gang::OWN_ADDRESS_VARIABLE;
-use adapter_contract::internal::{CHOSEN_ADDRESS_VARIABLE, FABRIC_PREFIX, INTERFACES_VARIABLE};
-use adapter_machine::internal::Links;
+use adapter_contract::{CHOSEN_ADDRESS_VARIABLE, FABRIC_PREFIX, INTERFACES_VARIABLE};
+use adapter_machine::Links;
 use nccl::NcclSettings;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

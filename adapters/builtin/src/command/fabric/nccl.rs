@@ -1,7 +1,7 @@
 //! NCCL's settings as NCCL itself reads them: variables, then the user's file, then `/etc/nccl.conf`.
 
 use crate::command::variables::{Variables, text};
-use adapter_machine::internal::RdmaPort;
+use adapter_machine::RdmaPort;
 use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! The precedence of the fabric's settings, and the warnings.
 
 use super::*;
-use adapter_contract::internal::Fabric;
-use adapter_machine::internal::RdmaPort;
+use adapter_contract::Fabric;
+use adapter_machine::RdmaPort;
 
 fn variables(pairs: &[(&str, &str)]) -> Variables {
     let common = [(OWN_ADDRESS_VARIABLE, "192.0.2.0"), ("CAUSEWAY_CHIPS", "8")];

@@ -2,9 +2,9 @@
 
 use super::nccl::NcclSettings;
 use crate::command::variables::{CHIPS, Variables, number, text};
+use adapter_contract::INTERFACES_VARIABLE;
 use adapter_contract::gang::RANKS_VARIABLE;
-use adapter_contract::internal::INTERFACES_VARIABLE;
-use adapter_machine::internal::Links;
+use adapter_machine::Links;
 use nix::sys::resource::{Resource, getrlimit};
 use std::path::{Path, PathBuf};
 

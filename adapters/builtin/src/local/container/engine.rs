@@ -4,9 +4,9 @@
 use super::reference::{DOCKER_HUB, Reference, is_hash};
 use super::{Image, ImageOptions};
 use crate::local::known::lock;
-use adapter_contract::internal::{is_image_digest, is_manifest_refusal};
 use adapter_contract::vault::Secret;
-use adapter_machine::internal::Engine;
+use adapter_contract::{is_image_digest, is_manifest_refusal};
+use adapter_machine::Engine;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;

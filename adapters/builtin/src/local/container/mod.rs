@@ -19,7 +19,7 @@ use super::folder::{self, RunFolder};
 use super::{Network, Warning};
 use adapter_contract::contract::AdapterError;
 use adapter_contract::vault::Secret;
-use adapter_machine::internal::{Engine, ImageOptions, tool};
+use adapter_machine::{Engine, ImageOptions, tool};
 use cpi::reason::{Reason, ReasonCode};
 use engine::{FailureKind, PullFailure, Session};
 use names::{Confirmations, NameRecord};

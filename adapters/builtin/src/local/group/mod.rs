@@ -3,7 +3,7 @@
 mod cgroupfs;
 
 use super::Warning;
-use adapter_machine::internal::{Grant, cgroup as devices};
+use adapter_machine::{Grant, cgroup as devices};
 use cgroupfs::{Cgroup, FREEZER};
 use cpi::resource::Quantity;
 use std::io;

@@ -16,7 +16,7 @@ use crate::local::Network;
 use crate::local::pids::Descent;
 use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_entry::{Entry, Listeners};
-use adapter_machine::internal::SandboxOptions;
+use adapter_machine::SandboxOptions;
 use adapter_stream::Carrier;
 use nix::mount::{MsFlags, mount};
 use nix::sched::CloneFlags;

@@ -5,7 +5,7 @@
 //! waits for this step and must not depend on the task's code.
 
 use super::view::Own;
-use adapter_machine::internal::Grant;
+use adapter_machine::Grant;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};

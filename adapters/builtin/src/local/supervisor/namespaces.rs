@@ -14,7 +14,7 @@ use super::uplink::Uplink;
 use super::{block, sys};
 use crate::local::Network;
 use crate::local::pids::Descent;
-use adapter_machine::internal::SandboxOptions;
+use adapter_machine::SandboxOptions;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;

@@ -4,7 +4,7 @@
 //! host name is resolved in the machine's network, again and again, because a mirror may move during a run of weeks.
 //! Its earlier addresses stay open, so that neither a resolver's outage nor a rotation of addresses cuts a download.
 
-use adapter_machine::internal::{Destination, SandboxOptions};
+use adapter_machine::{Destination, SandboxOptions};
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::net::{IpAddr, ToSocketAddrs as _};

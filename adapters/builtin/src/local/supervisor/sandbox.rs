@@ -12,7 +12,7 @@ use super::view::{self, Own, Template, View};
 use super::{LaunchSettings, environment, idmap, image, layers, sys};
 use crate::local::group::RunGroup;
 use crate::local::{Network, Warning, folder, shared};
-use adapter_machine::internal::{Grant, SandboxOptions};
+use adapter_machine::{Grant, SandboxOptions};
 use landlock::{
     ABI, Access as _, AccessFs, BitFlags, CompatLevel, Compatible as _, PathBeneath, PathFd, Ruleset, RulesetAttr as _,
     RulesetCreatedAttr as _, RulesetStatus, Scope,

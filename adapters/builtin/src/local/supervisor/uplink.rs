@@ -7,7 +7,7 @@
 
 use super::private::PrivateRules;
 use super::sys;
-use adapter_machine::internal::{NFT, SLIRP, SandboxOptions, program};
+use adapter_machine::{NFT, SLIRP, SandboxOptions, program};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{self, AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType};

@@ -32,7 +32,7 @@ use tokio::task::JoinHandle;
 
 /// The runner's own variables, which the command does not inherit.
 const PRIVATE: [&str; 11] = [
-    adapter_contract::internal::SHARED_DIR_VARIABLE,
+    adapter_contract::SHARED_DIR_VARIABLE,
     URL_VARIABLE,
     OTHER_URLS_VARIABLE,
     TOKEN_VARIABLE,

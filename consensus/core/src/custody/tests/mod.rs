@@ -11,8 +11,8 @@ mod seeds;
 
 use super::{Binding, Custodian, CustodyConfig, CustodyRecord, Durability, EndMark, Input, Message};
 use crate::negotiation::{ChipNeed, Need, PersistId, Record, RunOutcome, Target, TaskRecord, VariantNeed};
-use crate::time::{Monotonic, Now, Timestamp};
 use bytes::Bytes;
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::Quantity;
 use cpi::task::OnPartition;

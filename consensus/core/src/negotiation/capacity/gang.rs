@@ -130,7 +130,7 @@ impl CapacityTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::{FRAME_BYTES_MAX, decode, encode};
+    use consensus_base::codec::{FRAME_BYTES_MAX, decode, encode};
 
     #[test]
     fn single_rank_seats_encode_like_a_chip_set() {

@@ -9,7 +9,7 @@ use crate::negotiation::ranking::rank::rank_with;
 use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::record::LeaseRecord;
 use crate::negotiation::volumes::pin_of;
-use crate::time::Now;
+use consensus_base::time::Now;
 
 impl Origin {
     /// Whether a pool other than the lease's suits its task and has free capacity.

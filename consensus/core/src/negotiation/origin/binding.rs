@@ -13,7 +13,7 @@ use crate::negotiation::message::{Accepted, Attempt, Message};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::Record;
 use crate::negotiation::stay::Stay;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 
 impl Origin {

@@ -11,7 +11,7 @@ use crate::negotiation::document::read_document;
 use crate::negotiation::external::{Pin, Scores};
 use crate::negotiation::input::PlanRequest;
 use crate::negotiation::volumes::sites_of;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;

@@ -7,7 +7,7 @@ use crate::negotiation::booking::{Booking, BookingOrder};
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::quota::{IMMINENT_MS, Usage};
 use crate::negotiation::target::Target;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
@@ -52,7 +52,6 @@ impl Origin {
 
 impl Negotiator {
     /// Why a project's quota has no room for `order` at some time, beside its `others`.
-    #[doc(hidden)]
     pub fn booking_quota_refusal(
         &self,
         now: Timestamp,

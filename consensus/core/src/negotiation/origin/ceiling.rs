@@ -18,7 +18,7 @@ use crate::negotiation::message::Attempt;
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::task_price::{ListPrice, TaskPrice};
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
@@ -348,7 +348,6 @@ impl Origin {
 
 impl Negotiator {
     /// Replaces what billing has counted for a task that this node holds.
-    #[doc(hidden)]
     pub fn report_task_spending(&mut self, task: TaskId, spending: TaskSpending) {
         if let Some(ceiling) = self.origin.tasks.get_mut(&task).and_then(|task| task.ceiling.as_mut()) {
             ceiling.spending = spending;
@@ -357,7 +356,6 @@ impl Negotiator {
 
     /// Changes the ceiling of one of this region's tasks. If `holder` has adopted it, the change may be lost, and a
     /// holder of an earlier release ignores it. Repeating it is harmless.
-    #[doc(hidden)]
     pub fn change_ceiling(&mut self, now: Now, task: TaskId, holder: MemberId, change: CeilingChange) {
         let me = self.me();
         if self.origin.has(task) {

@@ -7,7 +7,7 @@ use crate::negotiation::charging::{ChargedRun, ChargingTerms, CheckpointMark, Ru
 use crate::negotiation::message::{Attempt, Message, Offer};
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::outbox::Outbox;
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{Fence, MemberId, TaskId};
 use smol_str::SmolStr;
 use std::collections::{BTreeMap, BTreeSet};

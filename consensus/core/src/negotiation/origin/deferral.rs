@@ -13,7 +13,7 @@ use crate::extension::{Extensions, tags};
 use crate::negotiation::forecast::HOUR_MS;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::ranking::rank::Ranking;
-use crate::time::{Monotonic, Now, Timestamp};
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::StartTime;

@@ -10,7 +10,7 @@ use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::message::{Attempt, Message};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::Record;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 

@@ -17,7 +17,7 @@ use crate::negotiation::message::{Ask, AskMode, Limits, Message};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::queueing::{Called, QueueTerms};
 use crate::negotiation::share::cost;
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

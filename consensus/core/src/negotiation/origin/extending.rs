@@ -10,13 +10,12 @@ use crate::negotiation::cost::{RunTime, amount_in_words, price_of};
 use crate::negotiation::event::{Actor, EventKind};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::negotiator::Negotiator;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::DurationText;
 
 impl Negotiator {
     /// Checks that the budgets of a task and its project pay for its run to last `limit_ms`.
-    #[doc(hidden)]
     pub fn check_task_extension(&self, run: Attempt, limit_ms: u64) -> Result<(), Reason> {
         let ended = || Reason::new(ReasonCode::Fenced, "the run is ending");
         let task = self.origin.tasks.get(&run.task).filter(|task| !task.is_stopping()).ok_or_else(ended)?;
@@ -45,7 +44,6 @@ impl Negotiator {
     }
 
     /// Records that the provider has raised the time limit of `run`, as `user` asked.
-    #[doc(hidden)]
     pub fn extend_task(&mut self, now: Now, run: Attempt, limit_ms: u64, user: &str) {
         let Some(task) = self.origin.tasks.get_mut(&run.task) else { return };
         let Phase::Bound(bound) = &task.phase else { return };

@@ -13,7 +13,7 @@ use crate::negotiation::message::Attempt;
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
-use crate::time::{Now, Timestamp};
+use consensus_base::time::{Now, Timestamp};
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use serde::{Deserialize, Serialize};
@@ -138,7 +138,6 @@ impl Origin {
 
 impl Negotiator {
     /// Records with a held task what it does if `run` fails before it makes progress. Drain the actions afterwards.
-    #[doc(hidden)]
     pub fn note_fallback(&mut self, now: Now, run: Attempt, fallback: Fallback) {
         self.origin.note_fallback(run, fallback, &mut self.out);
         self.settle(now);

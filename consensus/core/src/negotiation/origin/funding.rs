@@ -14,7 +14,7 @@ use crate::negotiation::funds::HeldRuns;
 use crate::negotiation::message::{Accepted, Attempt, Message};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::ranking::rank::Ranking;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::Budget;

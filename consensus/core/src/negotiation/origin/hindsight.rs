@@ -4,7 +4,7 @@
 //! errors. Tasks that are still waiting count as censored observations; without them a growing queue would bias the
 //! sample towards short waits. Source: Kaplan & Meier, "Nonparametric Estimation from Incomplete Observations", 1958.
 
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::ids::TaskId;
 use std::collections::{BTreeMap, VecDeque};
 

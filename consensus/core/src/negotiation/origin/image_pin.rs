@@ -3,13 +3,12 @@
 use crate::extension::tags;
 use crate::negotiation::message::Attempt;
 use crate::negotiation::negotiator::Negotiator;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::MemberId;
 
 impl Negotiator {
     /// Pins `image` to the digest that the run has `found`, unless it is pinned already, and returns the earlier pin.
     /// The outer `None` means that this node does not hold the task, or that the task is not bound to this run.
-    #[doc(hidden)]
     pub fn pin_image(
         &mut self,
         now: Now,

@@ -19,7 +19,7 @@ use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::{Record, RestoredTask, TaskRecord, UnreadableTaskError};
 use crate::negotiation::rows::RowExtensions;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::Retry;

@@ -13,7 +13,7 @@ use crate::negotiation::input::Submission;
 use crate::negotiation::need::Need;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::quota::{Limit, Quota, Usage};
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;

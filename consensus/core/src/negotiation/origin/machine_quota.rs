@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 impl Negotiator {
     /// Replaces the total size of each project's machines, in all regions.
-    #[doc(hidden)]
     pub fn set_project_machines(&mut self, sizes: &BTreeMap<String, Quantity>) {
         let origin = &mut self.origin;
         let mut sizes: BTreeMap<_, _> =
@@ -26,7 +25,6 @@ impl Negotiator {
     }
 
     /// Checks that a project's quota has room for a machine, or for its growth, of `added`.
-    #[doc(hidden)]
     pub fn check_project_machine(&self, project: &str, added: &Quantity) -> Result<(), Reason> {
         let projects = &self.origin.projects;
         let Some(id) = projects.find(project) else { return Ok(()) };

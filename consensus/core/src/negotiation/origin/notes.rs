@@ -7,7 +7,7 @@ use crate::extension::tags;
 use crate::negotiation::event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::MemberId;
 use cpi::reason::Reason;
 use serde::{Deserialize, Serialize};

@@ -19,7 +19,7 @@ use crate::negotiation::need::Preferences;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::ranking::lead_time::with_lead_time;
 use crate::negotiation::ranking::score::{offered, weighted, weights_for};
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::ReasonCode;
 

@@ -9,7 +9,7 @@ use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::provider::absence::FROZEN_MS_MIN;
 use crate::negotiation::ranking::rank::Ranking;
 use crate::negotiation::work_order::{duration_in_words, order_wait};
-use crate::time::{Now, Timestamp};
+use consensus_base::time::{Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 

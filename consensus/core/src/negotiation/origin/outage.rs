@@ -9,7 +9,7 @@ use crate::negotiation::event::{Actor, EventKind};
 use crate::negotiation::message::{Attempt, Message};
 use crate::negotiation::outage::{PlannedStop, outage_wait_ms, work_ms};
 use crate::negotiation::outbox::Outbox;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::OnPartition;

@@ -10,7 +10,7 @@ use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::message::{Attempt, Message};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::ranking::rank::Ranking;
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;

@@ -20,7 +20,7 @@ use crate::negotiation::ranking::lead_time::keep_in_time;
 use crate::negotiation::ranking::rank::{Ranking, rank_with};
 use crate::negotiation::ranking::verdict::{counted, permanent_reason};
 use crate::negotiation::record::Record;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Firmness;

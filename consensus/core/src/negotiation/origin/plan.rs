@@ -7,7 +7,7 @@ use crate::negotiation::input::PlanRequest;
 use crate::negotiation::message::Offer;
 use crate::negotiation::planned::PlannedOffer;
 use crate::negotiation::region::Region;
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::ids::{Fence, MemberId};
 use std::collections::BTreeMap;
 

@@ -28,7 +28,7 @@ use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::ranking::score::{offered, weighted, weights_for};
 use crate::negotiation::region::Region;
 use crate::negotiation::rows::Output;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{Epoch, Fence, MemberId, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::residency::admits;

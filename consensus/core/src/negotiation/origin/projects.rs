@@ -17,7 +17,7 @@ use crate::negotiation::record::RestoredTask;
 use crate::negotiation::region::Region;
 use crate::negotiation::share::{Account, sample_due};
 use crate::negotiation::target::Target;
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::Quantity;
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,7 +12,7 @@ use crate::negotiation::message::{Decline, TARGETS_MAX};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::region::Region;
 use crate::negotiation::target::Target;
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};

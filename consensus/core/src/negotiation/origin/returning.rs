@@ -11,7 +11,7 @@ use crate::negotiation::decision::Clause;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::ranking::judge::{VariantShapes, judge};
 use crate::negotiation::ranking::rank::Ranking;
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 

@@ -6,7 +6,7 @@ use crate::negotiation::counter::{LINES_MAX, Line};
 use crate::negotiation::decision::{Answer, DECISION_REGIONS_MAX, Decision, Ranked, Refused};
 use crate::negotiation::message::{AskMode, Offer};
 use crate::negotiation::target::Target;
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::resource::Quantity;

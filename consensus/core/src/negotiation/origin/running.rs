@@ -14,7 +14,7 @@ use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::message::{Attempt, Ended, Message, Progress, Renew, Renewed};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
-use crate::time::{Now, Timestamp};
+use consensus_base::time::{Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Fault, Reason, ReasonCode};
 use std::collections::BTreeSet;

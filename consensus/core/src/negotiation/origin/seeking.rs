@@ -11,7 +11,7 @@ use crate::negotiation::need::Preferences;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::ranking::score::moved_bytes;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{ContentDigest, MemberId, PlanId, TaskId};
 use std::collections::BTreeSet;
 

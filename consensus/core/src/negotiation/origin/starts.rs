@@ -22,7 +22,7 @@ use crate::negotiation::region::{Region, Wanted};
 use crate::negotiation::shape::ClassLookup;
 use crate::negotiation::stay::{CARBON_G_PER_KWH, CHIP_W, CORE_W};
 use crate::negotiation::target::Target;
-use crate::time::{Now, Timestamp};
+use consensus_base::time::{Now, Timestamp};
 use cpi::ids::MemberId;
 use cpi::resource::Quantity;
 use cpi::task::Objective;
@@ -43,7 +43,6 @@ const TIE_BREAK_MICRO: f64 = 1e-3;
 
 /// One way to start a task, with the estimates for a run of `max_runtime`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StartOption {
     /// When.
     pub at: Timestamp,
@@ -61,7 +60,6 @@ pub struct StartOption {
 
 /// The best place at which a task could start now, and the best place and time within its slack.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StartComparison {
     /// `None` if no place has room.
     pub now: Option<StartOption>,

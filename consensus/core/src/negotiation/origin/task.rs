@@ -20,8 +20,8 @@ use crate::negotiation::record::Record;
 use crate::negotiation::rows::{Batch, Row, RowExtensions};
 use crate::negotiation::spot::SpotHistory;
 use crate::negotiation::target::Target;
-use crate::time::{Monotonic, Now};
 use bytes::Bytes;
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::{Fault, Reason, ReasonCode};
 use cpi::resource::Quantity;
@@ -67,7 +67,7 @@ pub struct Bound {
     /// Whether the program was seen running.
     pub started: bool,
     /// When the program started, if this node saw it.
-    pub began: Option<crate::time::Timestamp>,
+    pub began: Option<consensus_base::time::Timestamp>,
     /// The running time that its latest checkpoint preserves.
     pub saved_ms: u64,
     /// When the lease first expired, until it is renewed.

@@ -12,7 +12,7 @@ use crate::negotiation::outage::{PlannedStop, outage_wait_ms};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::planned_stop::StopNoted;
 use crate::negotiation::record::LeasePhase;
-use crate::time::{Monotonic, Now, Timestamp};
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::MemberId;
 use cpi::task::OnPartition;
 use std::collections::{BTreeMap, BTreeSet};

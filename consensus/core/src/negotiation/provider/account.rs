@@ -1,7 +1,7 @@
 //! A provider's per-origin state: holds, leases, renewal rounds and how many holds the origin used.
 
 use crate::negotiation::message::Attempt;
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::resource::RegionPlace;
 use std::collections::{BTreeSet, VecDeque};
 

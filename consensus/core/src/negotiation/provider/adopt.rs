@@ -4,7 +4,7 @@ use super::{Due, Provider};
 use crate::negotiation::message::{Adopt, Message, Progress};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::LeasePhase;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::MemberId;
 
 impl Provider {

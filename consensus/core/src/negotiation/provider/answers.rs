@@ -3,7 +3,7 @@
 
 use crate::negotiation::cause::Cause;
 use crate::negotiation::message::{AskMode, Attempt, Decline};
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 

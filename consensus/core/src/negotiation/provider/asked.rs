@@ -25,7 +25,7 @@ use crate::negotiation::record::LeasePhase;
 use crate::negotiation::spot::SpotTerms;
 use crate::negotiation::target::Target;
 use crate::negotiation::volumes::HostKey;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{Epoch, Fence, MemberId, OfferId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;

@@ -12,7 +12,7 @@ use crate::negotiation::message::Attempt;
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::LeaseRecord;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use std::collections::BTreeMap;
@@ -102,19 +102,16 @@ impl Provider {
 
 impl Negotiator {
     /// Replaces the banned guests, and takes their tasks out of the calendar. Their runs go on.
-    #[doc(hidden)]
     pub fn set_bans(&mut self, bans: Bans) {
         self.provider.set_bans(bans);
     }
 
     /// Why `guest` is refused, if it is banned.
-    #[doc(hidden)]
     pub fn ban_refusal(&self, guest: Guest) -> Option<Reason> {
         self.provider.check_guest(guest).err().map(|refusal| refusal.reason)
     }
 
     /// Evicts the runs of a banned guest, and returns their number.
-    #[doc(hidden)]
     pub fn stop_guest(&mut self, now: Now, guest: Guest) -> usize {
         let stopped = self.provider.stop_guest(guest, &mut self.out);
         self.settle(now);

@@ -9,7 +9,7 @@ use crate::negotiation::message::Attempt;
 use crate::negotiation::need::Need;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::LeasePhase;
-use crate::time::{Now, Timestamp};
+use consensus_base::time::{Now, Timestamp};
 use cpi::ids::MemberId;
 
 const DAY_MS: u64 = 86_400_000;

@@ -9,7 +9,7 @@ use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::record::{LeasePhase, LeaseRecord};
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 

@@ -9,7 +9,7 @@ use crate::extension::tags;
 use crate::negotiation::document::read_document;
 use crate::negotiation::message::Attempt;
 use crate::negotiation::negotiator::Negotiator;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::DurationText;
 
@@ -62,13 +62,11 @@ impl Provider {
 
 impl Negotiator {
     /// Checks that a run in this region may last `limit_ms`.
-    #[doc(hidden)]
     pub fn check_lease_extension(&self, now: Now, run: Attempt, limit_ms: u64) -> Result<(), Reason> {
         self.provider.check_extension(now, run, limit_ms)
     }
 
     /// Records that the backend has raised the time limit of a run in this region. Idempotent.
-    #[doc(hidden)]
     pub fn extend_lease(&mut self, now: Now, run: Attempt, limit_ms: u64) {
         let Some(lease) = self.provider.leases.get_mut(&run) else { return };
         let added_ms = added_ms(lease, limit_ms);

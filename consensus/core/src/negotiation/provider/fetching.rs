@@ -14,7 +14,7 @@ use crate::negotiation::input::RunNotice;
 use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::{LeasePhase, LeaseRecord};
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, Quantity};
 

@@ -14,7 +14,7 @@ use crate::negotiation::spot::SpotTerms;
 use crate::negotiation::start_failure::over_runtime;
 use crate::negotiation::target::Target;
 use crate::negotiation::work_order::too_late;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::residency::admits;

@@ -2,7 +2,7 @@
 
 use crate::negotiation::capacity::{Seat, Slot};
 use crate::negotiation::message::Offer;
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::ids::MemberId;
 
 /// A reservation for one offer.

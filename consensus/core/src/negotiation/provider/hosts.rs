@@ -11,7 +11,7 @@ use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::record::LeasePhase;
 use crate::negotiation::target::Target;
 use crate::negotiation::volumes::{HostKey, host_key};
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::MemberId;
 use cpi::reason::Reason;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,6 @@ pub type WorkerServers = BTreeMap<String, (String, String, u32)>;
 
 /// A change on the machines that run this region's leases.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum HostInput {
     /// Stops a run. Unless it succeeds first, it ends with this reason. If origins retry that, the task may return to
     /// this region, unlike after an eviction.
@@ -56,22 +55,16 @@ pub enum HostInput {
     /// The program of a run has exited. Its end follows once its files are collected.
     Exited(Attempt),
     /// Why a run is ending. Its end, or its displacement, follows.
-    #[doc(hidden)]
-    Judged(Attempt, consensus_gang::internal::Verdict),
+    Judged(Attempt, consensus_gang::Verdict),
     /// A run has stopped logging and saving or, without a warning, has continued. It may be lost, so repeat it.
-    #[doc(hidden)]
     Silent(Attempt, Option<String>),
     /// A run's checkpoints are numbered after this one.
-    #[doc(hidden)]
     CheckpointBase(Attempt, u64),
     /// Replaces the regions that have lasting volumes on each worker, by the worker's name.
-    #[doc(hidden)]
     Volumes(BTreeMap<String, BTreeSet<MemberId>>),
     /// A run continues after a freeze that was long enough to harm it.
-    #[doc(hidden)]
     Thawed(Attempt),
     /// Replaces the chips that confined tasks must wait for.
-    #[doc(hidden)]
     TakenChips(TakenChips),
 }
 

@@ -12,7 +12,7 @@ use crate::negotiation::capacity::Slot;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::{LeaseRecord, Record};
 use crate::negotiation::rows::{Batch, Row};
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::resource::Quantity;
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use crate::negotiation::amount::{in_words, total_of};
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::origin::sizing::amounts::default_size;
 use crate::negotiation::target::Target;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{ChipKind, GIB, PoolSpec, Quantity, ServerClass};
@@ -57,7 +57,6 @@ fn refuse<T>(code: ReasonCode, detail: String) -> Result<T, Reason> {
 
 impl Negotiator {
     /// Replaces the machines that this region provides. Those of partners count against their quotas.
-    #[doc(hidden)]
     pub fn set_hosted_machines(&mut self, machines: Vec<MachineUse>) {
         self.provider.set_machines(machines);
     }
@@ -78,7 +77,6 @@ impl Provider {
     /// Checks that `buyer` may create, start or grow a machine in a server class. `added` counts against its quota.
     ///
     /// A pool whose servers are not known yet passes, because an operation on it waits for its plugin.
-    #[doc(hidden)]
     pub fn check_machine(
         &self,
         buyer: MemberId,
@@ -117,14 +115,12 @@ impl Provider {
     }
 
     /// Checks that the prepaid balance of `buyer`, if it has one, covers a day at this price.
-    #[doc(hidden)]
     pub fn check_machine_funds(&self, buyer: MemberId, currency: &str, price_hour_micro: u64) -> Result<(), Reason> {
         let needed_micro = price_hour_micro.saturating_mul(COVERED_HOURS);
         self.check_funds(buyer, currency, needed_micro).map_err(|refusal| refusal.reason)
     }
 
     /// The size that a new machine gets in a server class.
-    #[doc(hidden)]
     pub fn machine_size(&self, pool: &str, class: &ServerClass, need: &MachineNeed) -> Result<Quantity, Reason> {
         let server = &class.per_server;
         let chip = class.chip.as_ref().filter(|_| server.chip_milli > 0);
@@ -154,7 +150,6 @@ impl Provider {
     }
 
     /// Checks that a server class has room for a machine of `size`, of which `added` is not allocated yet.
-    #[doc(hidden)]
     pub fn check_machine_room(
         &self,
         (pool, class): (&str, &str),
@@ -191,7 +186,6 @@ impl Provider {
     }
 
     /// The hourly price for `buyer` of `quantity` in a server class, in the pool's currency.
-    #[doc(hidden)]
     pub fn machine_price(
         &self,
         buyer: MemberId,

@@ -68,10 +68,10 @@ use super::shape::Shape;
 use super::timers::Timers;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::rows::{Row, RowExtensions};
-use crate::time::{Monotonic, Now};
 use account::OriginUsage;
 use answers::AnswerCache;
 use calendar::{Calendar, Span};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, PoolSpec, PriceList, Quantity, RegionPlace, VolumePlace};
@@ -298,12 +298,6 @@ impl Provider {
     /// Read access to the capacity table.
     pub fn capacity(&self) -> &CapacityTable {
         &self.capacity
-    }
-
-    /// The name of [`Self::capacity`] in release 0.1.0.
-    #[deprecated(note = "renamed to `capacity`")]
-    pub fn book(&self) -> &CapacityTable {
-        self.capacity()
     }
 
     /// For each pool, whether it runs commands and whether it runs images.

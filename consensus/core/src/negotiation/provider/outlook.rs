@@ -8,7 +8,7 @@ use crate::negotiation::amount::total_of;
 use crate::negotiation::forecast::{ClassOutlook, Forecast, HORIZON_HOURS, HOUR_MS, Outlook, Series};
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::ranking::score::busy_permille;
-use crate::time::{Monotonic, Now, Timestamp};
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::resource::PoolSpec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

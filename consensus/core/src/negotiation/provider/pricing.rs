@@ -10,7 +10,7 @@ use crate::catalogue::PoolTerms;
 use crate::catalogue::coming::{ClassRate, ComingRates};
 use crate::negotiation::class_price::{ClassPrice, dominant_part, is_priced};
 use crate::negotiation::spot::SpotTerms;
-use crate::time::{Now, Timestamp};
+use consensus_base::time::{Now, Timestamp};
 use cpi::ids::MemberId;
 use cpi::resource::{GIB, PoolSpec, PriceList, Quantity, ServerClass};
 use std::collections::BTreeMap;
@@ -36,7 +36,6 @@ pub trait PriceSchedule: std::fmt::Debug + Send + Sync {
         0
     }
     /// Whether that price also applies to the copies of checkpoints.
-    #[doc(hidden)]
     fn egress_includes_checkpoints(&self, _at: Timestamp) -> bool {
         false
     }
@@ -58,7 +57,6 @@ pub trait PriceSchedule: std::fmt::Debug + Send + Sync {
         self.rate_at(at).0.is_none().then_some(at)
     }
     /// Times in `span`, in ascending order. They include its start, and the first time of each rate within it.
-    #[doc(hidden)]
     fn rate_starts(&self, span: Range<Timestamp>) -> Vec<Timestamp> {
         let starts = std::iter::successors(Some(span.start), |at| Some(self.rate_at(*at).1));
         starts.take_while(|at| *at < span.end).take(RATE_CHANGES_MAX).collect()

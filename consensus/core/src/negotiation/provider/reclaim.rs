@@ -11,7 +11,7 @@ use crate::negotiation::amount::most;
 use crate::negotiation::capacity::{ChipSet, Cost, Placement, Seat, Slot};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::share::cost;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::resource::Quantity;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

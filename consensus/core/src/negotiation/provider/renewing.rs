@@ -9,7 +9,7 @@ use crate::negotiation::action::RunOrder;
 use crate::negotiation::message::{Attempt, Message, Progress, RENEW_ITEMS_MAX, Renew, Renewed};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::LeasePhase;
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::MemberId;
 use std::collections::BTreeSet;
 

@@ -6,8 +6,8 @@ use crate::negotiation::cause::Cause;
 use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::LeasePhase;
-use crate::time::Now;
-use consensus_gang::internal::{EndCause, Verdict, judge};
+use consensus_base::time::Now;
+use consensus_gang::{EndCause, Verdict, judge};
 
 impl Provider {
     pub(super) fn note_thaw(&mut self, now: Now, attempt: Attempt, out: &mut Outbox) {
@@ -18,7 +18,6 @@ impl Provider {
     }
 
     /// Judges a run again with its stored thaw, which the executor forgets at a restart.
-    #[doc(hidden)]
     pub fn judge_with_thaw(&self, now: Now, attempt: Attempt, verdict: Verdict) -> Verdict {
         let thawed_at = self.leases.get(&attempt).and_then(|lease| lease.extensions.get(tags::THAWED_AT));
         let since_thaw_ms = thawed_at.map(|at| now.wall.0.saturating_sub(at.0));

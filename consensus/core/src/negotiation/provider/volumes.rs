@@ -7,7 +7,7 @@ use crate::negotiation::message::AskMode;
 use crate::negotiation::need::Need;
 use crate::negotiation::record::LeasePhase;
 use crate::negotiation::volumes::sites_of;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
@@ -47,7 +47,6 @@ impl Provider {
     }
 
     /// Like [`Self::volume_price`], for data that is stored whether or not the pool and the region take new work.
-    #[doc(hidden)]
     pub fn storage_price(
         &self,
         from: MemberId,

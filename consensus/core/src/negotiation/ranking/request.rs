@@ -3,7 +3,7 @@
 use crate::negotiation::config::Weights;
 use crate::negotiation::external::Scores;
 use crate::negotiation::need::{Need, Preferences};
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::dictionary::Dictionary;
 use cpi::ids::MemberId;
 

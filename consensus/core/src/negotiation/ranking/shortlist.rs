@@ -3,7 +3,7 @@
 use crate::negotiation::message::TARGETS_MAX;
 use crate::negotiation::region::Region;
 use crate::negotiation::target::Target;
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use std::collections::BTreeSet;
 
 /// Keeps the first targets, one for each further currency, and a window of the rest that moves with `now`. A project's

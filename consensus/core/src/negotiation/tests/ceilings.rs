@@ -69,7 +69,7 @@ fn a_raise_clears_the_warning_that_a_task_shows() {
     let raised = TaskEvent {
         task: task_id(1),
         seq: 5,
-        at: crate::time::Timestamp(0),
+        at: consensus_base::time::Timestamp(0),
         actor: Actor::Principal("ann".to_owned()),
         kind: EventKind::Resumed,
         state: TaskState::Running,

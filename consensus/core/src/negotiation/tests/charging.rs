@@ -4,7 +4,7 @@ use super::net::Net;
 use super::{submission, task, task_id};
 use crate::capability::Capabilities;
 use crate::negotiation::*;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::resource::PriceList;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use super::net::Net;
 use super::{submission, task_id};
 use crate::capability::Capabilities;
 use crate::negotiation::*;
-use consensus_gang::internal::{EndCause, Verdict};
+use consensus_gang::{EndCause, Verdict};
 use cpi::ids::MemberId;
 use cpi::reason::ReasonCode::{self, DiskFull, ExitNonzero, RunLost, TimeLimit};
 use cpi::task::job::JobFeatures;
@@ -115,14 +115,14 @@ impl Rack {
     /// The run of task `n` has restored the task's first checkpoint, which dates from time 1.
     fn resume(&mut self, n: u64) -> Attempt {
         let run = self.lease(n).expect("it runs").attempt;
-        let at = crate::time::Timestamp(1);
+        let at = consensus_base::time::Timestamp(1);
         let fallback = Fallback { run: run.fence, sequence: 1, at, previous: None, failure: None };
         self.net.update(0, |machine, now| machine.note_fallback(now, run, fallback.clone()));
         run
     }
 
     fn store(&mut self, run: Attempt, at: u64) {
-        let mark = CheckpointMark::new(2, crate::time::Timestamp(at));
+        let mark = CheckpointMark::new(2, consensus_base::time::Timestamp(at));
         self.net.update(0, |machine, now| machine.note_stored_checkpoint(now, run, mark));
     }
 }

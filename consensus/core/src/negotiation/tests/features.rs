@@ -2,13 +2,13 @@
 
 use super::net::Net;
 use super::{submission, task, task_id};
-use crate::codec::{FRAME_BYTES_MAX, decode, encode};
 use crate::custody::{Custodian, CustodyConfig};
 use crate::negotiation::{
     Digest, Input, JOBS_SEQUENCE, Message, NegotiationConfig, Progress, Restrictions, RunNotice, Submission,
     features_of,
 };
-use crate::time::{Monotonic, Now, Timestamp};
+use consensus_base::codec::{FRAME_BYTES_MAX, decode, encode};
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;

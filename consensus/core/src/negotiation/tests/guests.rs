@@ -5,7 +5,7 @@ use super::{submission, task, task_id};
 use crate::admission::{Admission, Guest, Pseudonym};
 use crate::extension::{Extensions, tags};
 use crate::negotiation::{Attempt, BookingOrder, Cause, HostInput, Input, NegotiationConfig, Row, RunNotice};
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::reason::ReasonCode;
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@ use super::{place, pool};
 use crate::custody::CustodyRecord;
 use crate::extension::Extensions;
 use crate::negotiation::*;
-use crate::time::{Monotonic, Now, Timestamp};
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::ReasonCode;

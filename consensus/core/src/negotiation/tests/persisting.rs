@@ -6,7 +6,7 @@ use crate::negotiation::{
     Action, Adopt, Attempt, Ended, FileRef, Input, Message, NegotiationConfig, Record, Renewed, RunNotice, RunOrder,
     RunOutcome,
 };
-use crate::time::{Monotonic, Now, Timestamp};
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::{ContentDigest, Epoch, MemberId};
 use cpi::reason::ReasonCode;
 use cpi::task::{OnPartition, Retry};

@@ -3,7 +3,7 @@
 use super::net::Net;
 use super::{chips, pool, submission, task, task_id};
 use crate::negotiation::*;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::reason::ReasonCode;
 use cpi::resource::{PriceList, Quantity};
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use super::{submission, task_id};
 use crate::admission::Quote;
 use crate::catalogue::Update;
 use crate::negotiation::*;
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::resource::{GIB, PriceList, Quantity, VolumePlace};
 use cpi::task::TaskDocument;
 use rand::{RngExt as _, SeedableRng as _};

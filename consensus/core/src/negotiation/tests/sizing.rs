@@ -5,7 +5,7 @@ use super::{pool, submission, task_id};
 use crate::negotiation::{
     BookedPeriod, Booking, BookingOrder, Input, NegotiationConfig, Quota, Restrictions, RunNotice, start_failure,
 };
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::GIB;

@@ -6,7 +6,6 @@ use utoipa::ToSchema;
 /// A request for a link that adds one person to a project.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewProjectInvitation {
     /// The project.
     pub project: String,
@@ -23,7 +22,6 @@ pub struct NewProjectInvitation {
 
 /// An unused invitation, without its code.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ProjectInvitation {
     /// Its public id.
     pub id: String,
@@ -43,7 +41,6 @@ pub struct ProjectInvitation {
 
 /// A new invitation. Its code is returned only once.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct IssuedProjectInvitation {
     /// The portal's page for it, with the code in the fragment.
     pub url: String,
@@ -56,7 +53,6 @@ pub struct IssuedProjectInvitation {
 /// Names an invitation by its secret.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ProjectInvitationCode {
     /// The code from the link.
     pub code: String,
@@ -65,7 +61,6 @@ pub struct ProjectInvitationCode {
 /// A request to create an account with an invitation.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct InvitedUser {
     /// The code from the link.
     pub code: String,

@@ -3,7 +3,7 @@
 
 use super::charging::ChargingTermsView;
 use super::evidence::{first_difference, receipt_id};
-use consensus_core::codec;
+use consensus_base::codec;
 use consensus_core::negotiation::{Message, OpenFrameError, SignedStatement};
 use data_encoding::{BASE64, HEXLOWER};
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,6 @@ const VERSION: u8 = 1;
 
 /// What a provider signed about one run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct AgreementView {
     /// The offer if there was one, the acceptance, and the outcome once it has arrived.
     pub items: Vec<SignedStepView>,
@@ -22,7 +21,6 @@ pub struct AgreementView {
 
 /// One signed statement of a provider.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct SignedStepView {
     /// The id of the run's receipt.
     pub id: String,
@@ -66,7 +64,6 @@ pub struct SignedStepView {
 
 /// Why an agreement does not verify.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum AgreementError {
     /// The evidence is missing or damaged.
     #[error("it does not hold the signed offer, acceptance or outcome of one run")]

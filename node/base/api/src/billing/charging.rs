@@ -2,15 +2,14 @@
 
 use super::ReceiptView;
 use crate::time::rfc3339;
+use consensus_base::time::Timestamp;
 use consensus_billing::charging::Explanation;
 use consensus_core::negotiation::ChargingTerms;
-use consensus_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// A receipt, with how the charging rule applied to its run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ReceiptDetails {
     /// The receipt.
     #[serde(flatten)]
@@ -22,7 +21,6 @@ pub struct ReceiptDetails {
 
 /// How the charging rule applied to a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ChargingView {
     /// The terms in the acceptance.
     pub terms: ChargingTermsView,
@@ -39,7 +37,6 @@ pub struct ChargingView {
 /// What a provider signs in addition to the highest price per hour. With these terms, an interrupted run is charged up
 /// to its last saved checkpoint, and in full if the buyer's side ended it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ChargingTermsView {
     /// The rates from the time of the offer. Each applies until the next.
     pub rates: Vec<RatePeriodView>,
@@ -54,7 +51,6 @@ pub struct ChargingTermsView {
 
 /// The start of a period with one rate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct RatePeriodView {
     /// When it begins by the provider's clock, in RFC 3339.
     pub from: String,

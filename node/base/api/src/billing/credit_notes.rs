@@ -6,7 +6,6 @@ use utoipa::ToSchema;
 /// Why a credit note exists.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum CreditNoteCause {
     /// The buyer disputes the receipt.
     #[default]
@@ -20,7 +19,6 @@ pub enum CreditNoteCause {
 /// The progress of a credit note.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum CreditNoteState {
     /// The provider has yet to decide.
     #[default]
@@ -37,7 +35,6 @@ pub enum CreditNoteState {
 
 /// A credit note.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct CreditNoteView {
     /// Its id, which is the same at both regions.
     pub id: String,
@@ -74,7 +71,6 @@ pub struct CreditNoteView {
 /// A buyer's dispute of a receipt.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ReceiptDispute {
     /// The reason, which the provider reads.
     pub note: String,
@@ -85,7 +81,6 @@ pub struct ReceiptDispute {
 /// A provider's decision on a credit note.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct CreditNoteDecision {
     /// The reply, which the buyer reads. A rejection needs one.
     pub note: Option<String>,
@@ -96,7 +91,6 @@ pub struct CreditNoteDecision {
 /// An incident whose runs a provider credits.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct IncidentCredit {
     /// Its start, in RFC 3339.
     pub from: String,
@@ -120,7 +114,6 @@ pub struct IncidentCredit {
 
 /// The credit notes of an incident.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct IncidentCreditView {
     /// One for each run that was charged during it.
     pub items: Vec<CreditNoteView>,

@@ -3,6 +3,7 @@
 
 use super::{DisputeView, FreeTimeView, MeasureView, MeteredView, ReceiptSide, ReceiptState, ReceiptView};
 use crate::time::rfc3339;
+use consensus_base::codec;
 use consensus_billing::allocation::Subject;
 use consensus_billing::money::MICRO_MAX;
 use consensus_billing::proof::Hash;
@@ -10,7 +11,6 @@ use consensus_billing::rating::{FreeReason, Terms, Usage};
 use consensus_billing::receipt::{Kind, Objection, Receipt, SignedReceipt, VerifyError};
 use consensus_billing::rental::{MACHINE_COUNTER, RENTAL, VOLUME, VOLUME_COUNTER, is_rented_machine, kind_of};
 use consensus_billing::run::Receipts;
-use consensus_core::codec;
 use cpi::ids::{Epoch, Fence, MemberId};
 use cpi::resource::GIB;
 use cpi::run::RunId;

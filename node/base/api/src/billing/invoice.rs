@@ -151,7 +151,6 @@ pub struct ChargedRun {
 
 /// A charge with what a cost report needs beyond the receipt.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct DetailedCharge {
     /// The charge.
     #[serde(flatten)]
@@ -178,7 +177,6 @@ pub struct DetailedCharge {
     #[serde(default)]
     pub list_amount_micro: Option<i64>,
     /// For usage and corrections: the product, its quantity and its price. A run's egress has a row of its own.
-    #[doc(hidden)]
     #[serde(default)]
     pub pricing: Option<crate::products::Pricing>,
 }

@@ -259,7 +259,6 @@ pub struct LedgerEntryView {
 
 /// An entry of the ledger with the day on which it is booked.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct DatedLedgerEntry {
     /// The entry.
     #[serde(flatten)]

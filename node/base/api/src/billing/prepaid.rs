@@ -6,7 +6,6 @@ use utoipa::ToSchema;
 /// Sets or removes a credit limit. Name either a partner or a project.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct CreditLimit {
     /// The region that buys here.
     pub partner: Option<String>,
@@ -23,7 +22,6 @@ pub struct CreditLimit {
 /// Money that is paid in. Name either a partner or a project.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct TopUp {
     /// The region that has paid. The amount is recorded as a payment from it.
     pub partner: Option<String>,
@@ -40,7 +38,6 @@ pub struct TopUp {
 /// A voucher to grant. Name either a partner or a project.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewVoucher {
     /// Its number: up to 64 letters, digits, `.`, `_` and `-`.
     pub id: String,
@@ -60,7 +57,6 @@ pub struct NewVoucher {
 
 /// A prepaid account. Amounts are millionths.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct PrepaidView {
     /// The region that keeps and enforces it.
     pub seller: String,
@@ -77,7 +73,6 @@ pub struct PrepaidView {
     /// How far the balance may fall below zero; null if nothing is enforced.
     pub credit_limit_micro: Option<u64>,
     /// What is set aside for bookings and storage; null if nothing is enforced.
-    #[doc(hidden)]
     #[serde(default)]
     pub committed_micro: Option<u64>,
     /// The sum of the balance, the vouchers and the credit limit, less what is committed; null if nothing is enforced.
@@ -96,7 +91,6 @@ pub struct PrepaidView {
 
 /// A voucher and its use. Amounts are millionths.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct VoucherView {
     /// Its number.
     pub id: String,

@@ -4,11 +4,11 @@
 use super::ReceiptSide;
 use super::evidence::first_difference;
 use crate::time::rfc3339;
+use consensus_base::codec;
 use consensus_billing::period::{Period, Sums};
 use consensus_billing::proof::Hash;
 use consensus_billing::receipt::MESSAGE_BYTES_MAX;
 use consensus_billing::statement::{Invoice, Line, Party, Response, SignedStatement, Summary};
-use consensus_core::codec;
 use cpi::ids::MemberId;
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};

@@ -44,7 +44,6 @@ pub struct TariffView {
 
 /// A stored tariff with all prices of its standard rate, converted to hours.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct TariffDetails {
     /// The tariff.
     #[serde(flatten)]

@@ -11,7 +11,6 @@ use utoipa::ToSchema;
 
 /// The `service` block of a document, with its defaults filled in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ServiceSpec {
     /// The name under which `/openai/v1` serves it. Null for other HTTP services.
     pub model: Option<String>,
@@ -89,7 +88,6 @@ impl Default for ServiceSpec {
 
 /// A service document in its long form.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ParsedService {
     /// The task of its replicas.
     #[schema(value_type = Object)]
@@ -102,7 +100,6 @@ pub struct ParsedService {
 /// A new range for the number of replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ScaleService {
     /// The fewest replicas.
     pub min_replicas: u32,
@@ -113,7 +110,6 @@ pub struct ScaleService {
 /// The version to return to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RollbackService {
     /// Default: the one that served before the current one.
     pub version: Option<u32>,
@@ -122,7 +118,6 @@ pub struct RollbackService {
 /// The state of a service.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ServiceState {
     /// No replica is ready yet.
     #[default]
@@ -144,7 +139,6 @@ pub enum ServiceState {
 /// The state of a replica.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ReplicaState {
     /// Its task waits for capacity.
     #[default]
@@ -163,7 +157,6 @@ pub enum ReplicaState {
 
 /// A replica of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ServiceReplica {
     /// Its number in the service, from 1. Numbers are not reused.
     pub number: u32,
@@ -193,7 +186,6 @@ pub struct ServiceReplica {
 
 /// A version of a service's document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ServiceVersion {
     /// Its number, from 1.
     pub number: u32,
@@ -209,7 +201,6 @@ pub struct ServiceVersion {
 
 /// A service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ServiceView {
     /// Its name in its project.
     pub name: String,

@@ -17,7 +17,6 @@ const BODY_BYTES_MAX: usize = 16 << 10;
 /// How a service's `ready` path is requested.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ServiceProbe {
     /// The HTTP method.
     pub method: String,

@@ -22,7 +22,6 @@ pub struct TaskCheckpointView {
 
 /// The checkpoints that are kept of a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct TaskCheckpointList {
     /// Newest first.
     pub items: Vec<TaskCheckpointView>,
@@ -42,7 +41,6 @@ pub struct TaskCheckpointList {
 
 /// The newest checkpoint in one place.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct CheckpointTierView {
     /// Its number.
     pub sequence: u64,
@@ -57,7 +55,6 @@ pub struct CheckpointTierView {
 /// What to change when a single task runs again. An array takes none of these.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RetryRequest {
     /// The time limit, as in `48h`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

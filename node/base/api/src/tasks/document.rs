@@ -94,7 +94,6 @@ impl From<TaskDocumentError> for DocumentError {
 }
 
 /// A task's document, and what its list names stand for.
-#[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct DocumentWithDigests {
     #[serde(flatten)]

@@ -7,18 +7,15 @@ mod explain;
 pub mod places;
 mod plan;
 pub mod purchase;
-#[doc(hidden)]
 pub mod quote;
 pub mod regions;
 pub mod report;
-#[doc(hidden)]
 pub mod table;
 pub mod ticket;
 pub mod usage;
 
 use consensus_core::negotiation::{is_order_failure, is_order_wait, is_over_limit, is_start_failure};
 use cpi::reason::{Fault, Reason};
-#[doc(hidden)]
 pub use document::DocumentWithDigests;
 pub use document::{DocumentError, DocumentText, DocumentView, Validation};
 pub use explain::{

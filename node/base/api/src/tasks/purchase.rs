@@ -10,7 +10,6 @@ use utoipa::ToSchema;
 
 /// What one run of a task buys. For an array, one run of one element.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct PurchaseView {
     /// Thousandths of cores for each rank.
     pub cpu_milli: u64,
@@ -50,7 +49,6 @@ pub struct PurchaseView {
 
 /// The price of a run over all its ranks, in millionths of the currency.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct PurchasePrice {
     /// For one hour.
     pub hour_micro: u64,
@@ -83,7 +81,6 @@ impl PurchasePrice {
 
 /// A plan, with what its choice buys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct PricedPlanView {
     /// The offers and refusals.
     #[serde(flatten)]

@@ -9,7 +9,6 @@ pub const LEFT_BEHIND: &str = "left-behind";
 
 /// What an ended run did not deliver as asked, which limits it hit, and what it left behind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct RunReportView {
     /// Run number, from 1.
     pub run: u32,
@@ -31,7 +30,6 @@ pub struct RunReportView {
 
 /// An output that was not delivered as asked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct OutputNoteView {
     /// The output.
     pub path: String,
@@ -45,7 +43,6 @@ pub struct OutputNoteView {
 
 /// A limit that a run hit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct LimitHitView {
     /// Such as `memory`, `storage`, `processes` or `time`.
     pub limit: String,
@@ -58,7 +55,6 @@ pub struct LimitHitView {
 
 /// The files that a run left behind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct LeftBehindView {
     /// How many there were.
     pub files: u64,
@@ -85,7 +81,6 @@ pub struct LeftBehindView {
 
 /// A file that a run left behind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct LeftFileView {
     /// Relative to the run's directory.
     pub path: String,

@@ -5,7 +5,6 @@ use utoipa::ToSchema;
 
 /// The measured usage of a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct TaskUsageView {
     /// The latest sample over all ranks. Null unless the task is running and its provider measures it.
     pub now: Option<UsagePoint>,
@@ -27,7 +26,6 @@ pub struct TaskUsageView {
 
 /// The usage of all ranks together in a period. Sizes are the highest in it, and the other figures are means.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct UsagePoint {
     /// The end of the period, RFC 3339 UTC.
     pub at: String,
@@ -49,7 +47,6 @@ pub struct UsagePoint {
 
 /// The latest sample of one rank.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct RankUsageView {
     /// Counts from 0.
     pub rank: u32,
@@ -65,7 +62,6 @@ pub struct RankUsageView {
 
 /// The latest sample of one device.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ChipUsageView {
     /// Thousandths of the time in which it computes.
     pub load_permille: Option<u64>,

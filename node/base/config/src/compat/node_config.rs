@@ -8,7 +8,7 @@ use crate::{
     OidcSection, OrdersSection, PluginSection, PortalSection, ProbesSection, ProxySection, RateLimitsSection,
     RegionConfig, RegistryConfig, TicketsSection, TracesSection,
 };
-use adapter_machine::internal::{LocalConfig as LocalBackend, LocalOptions};
+use adapter_machine::{LocalConfig as LocalBackend, LocalOptions};
 use cpi::resource::PoolSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -80,7 +80,6 @@ pub struct NodeConfig {
 
 /// The values of the keys that [`NodeConfig`] has no field for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AddedKeys {
     /// The `local` pools that run tasks with `user: root`.
     pub allow_root: BTreeSet<String>,
@@ -98,7 +97,7 @@ pub struct AddedKeys {
     /// The pools whose servers with chips take only tasks with chips.
     pub require_chips: BTreeSet<String>,
     /// `[adapters.local.devices]`.
-    pub local_devices: adapter_machine::internal::DeviceOptions,
+    pub local_devices: adapter_machine::DeviceOptions,
 }
 
 paths!(NodeConfig);

@@ -30,7 +30,6 @@ pub struct AdaptersConfig {
 /// The `local` backend runs tasks as processes on this machine. `causeway config print` describes each key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-#[allow(missing_docs, reason = "the keys are documented in `LocalSection`")]
 pub struct LocalConfig {
     pub enabled: bool,
     pub isolation: Isolation,

@@ -4,7 +4,7 @@ use super::chain::{Head, Link, SEQ_MAX};
 use super::reader::{LogFile, NUMBER_MAX, file_name, if_found};
 use super::{CHECKPOINT_FILE, FILE, RESTORE_MARKER, event};
 use node_api::audit::{AuditCheckpoint, AuditEntry};
-use node_api::time::internal::system_time;
+use node_api::time::system_time;
 use node_config::AuditSection;
 use node_storage::gate::{self, Action};
 use serde_json::json;

@@ -14,10 +14,10 @@ use chain::Head;
 use coalesce::Coalescer;
 use files::Files;
 use node_api::audit::{AuditEntry, AuditOutcome};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_config::AuditSection;
-use node_telemetry::internal::spawn_blocking;
 use node_telemetry::metrics::Metrics;
+use node_telemetry::spawn::spawn_blocking;
 use prometheus_client::metrics::counter::Counter;
 use reads::RecentReads;
 use serde::Serialize;
@@ -190,7 +190,6 @@ impl AuditLog {
     }
 
     /// Passes each recorded read of content to the receiver. Such calls wait while it is far behind.
-    #[doc(hidden)]
     pub fn observe_reads(&self) -> mpsc::Receiver<AuditEntry> {
         let (sender, receiver) = mpsc::channel(QUEUE);
         self.queue().read_observer = Some(sender);

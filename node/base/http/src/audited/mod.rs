@@ -20,7 +20,7 @@ use axum::response::Response;
 use node_api::audit::{AuditEntry, AuditOutcome};
 use node_api::auth::CALLBACK_ROUTE;
 use node_api::problem::{ApiError, Code};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_telemetry::trace::TraceId;
 use notes::{NOTES, Notes};
 use std::net::IpAddr;

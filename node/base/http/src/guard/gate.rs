@@ -11,7 +11,7 @@ use hashlink::LruCache;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use node_api::problem::ApiError;
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_config::NodeConfig;
 use std::convert::Infallible;
 use std::net::IpAddr;

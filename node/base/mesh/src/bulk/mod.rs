@@ -65,7 +65,6 @@ impl MeshHandle {
     }
 
     /// Like [`Self::open_parallel`], for the only stream of a transfer. It does not queue.
-    #[doc(hidden)]
     pub async fn open_transfer(&self, to: MemberId, header: Bytes, direct: bool) -> Result<BulkStream, MeshError> {
         match self.open_direct(to, header.clone(), direct).await? {
             Some(stream) => Ok(stream),
@@ -74,7 +73,6 @@ impl MeshHandle {
     }
 
     /// Like [`Self::open_transfer`], but returns `None` instead of a stream of the mesh's connection.
-    #[doc(hidden)]
     pub async fn open_direct(
         &self,
         to: MemberId,

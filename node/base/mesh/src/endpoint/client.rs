@@ -18,8 +18,6 @@ const REPEAT_AFTER: Duration = Duration::from_secs(600);
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-#[allow(missing_docs, reason = "the fields are the member and the endpoint that were called")]
 pub enum CallError {
     /// The member's release lacks the endpoint. That cannot change before it reconnects.
     #[error("the release of {member} does not support {endpoint}")]

@@ -1,7 +1,8 @@
 //! The encodings of endpoints' messages.
 
 use bytes::Bytes;
-use consensus_core::codec::{self, CodecError};
+use consensus_base::codec;
+use consensus_base::codec::CodecError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -9,7 +10,6 @@ const NAMED_VERSION: u8 = 1;
 
 /// Why a message cannot be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MessageError {
     /// Its size, its version or its bincode is wrong.
     #[error(transparent)]

@@ -28,7 +28,6 @@ const STARTING: &str = "the node is starting";
 
 /// Where releases before 0.3.0 serve an endpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Route {
     /// On the registry's stream, after this byte. Newer peers are called by name.
     Topic(u8),
@@ -74,7 +73,6 @@ impl<Q, R> Endpoint<Q, R> {
     }
 
     /// The name on the wire, under which the tests record the messages.
-    #[doc(hidden)]
     pub const fn name(&self) -> &'static str {
         self.name
     }

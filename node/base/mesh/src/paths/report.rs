@@ -20,7 +20,6 @@ const TRIAL: Trial = Trial { bytes_max: 32 << 20, duration_ms: 2_000 };
 /// libp2p offers no other for QUIC.
 const QUIC_CONGESTION_CONTROL: &str = "cubic";
 
-#[doc(hidden)]
 impl MeshHandle {
     /// What this node knows of its paths.
     pub fn paths(&self) -> NodePathsView {

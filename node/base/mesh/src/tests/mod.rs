@@ -12,7 +12,7 @@ mod streams;
 use super::*;
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_core::envelope::Federation;
+use consensus_base::envelope::Federation;
 use cpi::ids::{MemberId, RegionName};
 use node_telemetry::trace::TraceId;
 use std::collections::BTreeMap;

@@ -67,7 +67,6 @@ impl Content {
 }
 
 /// Whether a reader is expected to continue after the range that it asks for.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     Sequential,
@@ -75,7 +74,6 @@ pub enum Access {
 }
 
 /// Content that is not one file.
-#[doc(hidden)]
 pub trait Ranges: Send + Sync {
     /// Reads exactly `length` bytes at `at`, which are within the content.
     fn read(&self, at: u64, length: u64, access: Access) -> io::Result<Bytes>;
@@ -101,7 +99,6 @@ impl Source {
         Ok(Self { backing: Backing::Plain(file), size_bytes })
     }
 
-    #[doc(hidden)]
     pub fn of_ranges(size_bytes: u64, ranges: Box<dyn Ranges>) -> Self {
         Self { backing: Backing::Ranges(ranges), size_bytes }
     }
@@ -148,7 +145,6 @@ impl Source {
     }
 
     /// Reads exactly `length` bytes at `at`.
-    #[doc(hidden)]
     pub fn read_range(&self, at: u64, length: u64) -> io::Result<Bytes> {
         if at.saturating_add(length) > self.size_bytes {
             return Err(io::ErrorKind::UnexpectedEof.into());

@@ -6,12 +6,11 @@ use super::{Key, Table, key};
 use consensus_store::{Records, StoreError, Table as TableId};
 
 /// Declares `Table` constants: `causeway restore --drill` decodes their rows, and a golden test pins their bytes.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! stored_tables {
     ($($format:ident: $($table:ident),+);+) => {
-        $crate::internal::inventory::submit! {
-            $crate::internal::DeclaredTables { tables: &[$($(&$table),+),+] }
+        $crate::inventory::submit! {
+            $crate::DeclaredTables { tables: &[$($(&$table),+),+] }
         }
 
         #[cfg(test)]

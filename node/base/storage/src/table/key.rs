@@ -1,7 +1,7 @@
 //! The encoding of keys. It preserves their order: numbers are big-endian, and a pair is its parts in turn.
 
 use super::DecodeError;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{ContentDigest, Epoch, Fence, MemberId, StableKey, TaskId};
 
 /// A key of a table, or a part of one.

@@ -23,7 +23,8 @@ mod tests;
 pub use key::{AsKey, Key};
 pub use rows::Rows;
 
-use consensus_core::codec::{self, CodecError, FRAME_BYTES_MAX};
+use consensus_base::codec;
+use consensus_base::codec::{CodecError, FRAME_BYTES_MAX};
 use consensus_store::{RecordBatch, Records, StoreError, Table as TableId, TableWatch};
 use futures::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
@@ -117,7 +118,6 @@ impl<K: Key, V> Table<K, V> {
     }
 
     /// Watches for writes to the table, under any prefix.
-    #[doc(hidden)]
     pub fn watch(&'static self, records: &Records) -> Arc<TableWatch> {
         records.watch(std::slice::from_ref(&self.id))
     }

@@ -15,7 +15,7 @@ use node_api::problem::{ApiError, Code, FieldError};
 use node_http::ports::Search;
 use node_mesh::CallError;
 use node_tasks::service::resolve::Resolver;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use path::PathRequest;
 use std::collections::BTreeSet;
 use std::sync::Arc;

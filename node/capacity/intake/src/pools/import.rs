@@ -11,7 +11,7 @@ use node_api::pool_definitions::{ImportResult, PoolDefinition, PoolSource};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_http::caller::Caller;
 use node_import::{Import, ImportTotals, Options, Pool, Reading};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

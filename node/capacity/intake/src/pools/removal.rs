@@ -6,7 +6,7 @@ use crate::service::conflict;
 use crate::state::State;
 use node_api::pool_definitions::{PoolDefinition, PoolDefinitionView, PoolLifeCycle, PoolTransition};
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Dependencies, Id, Kind, Mode, Removal};
+use node_dependencies::{Dependencies, Id, Kind, Mode, Removal};
 use node_http::caller::Caller;
 use std::sync::{Arc, Weak};
 
@@ -26,7 +26,6 @@ fn removed_parts(pool: &str, old: &PoolDefinition, new: Option<&PoolDefinition>)
 
 impl Intake {
     /// Makes changes of pools respect `dependencies`.
-    #[doc(hidden)]
     pub fn consult(&self, dependencies: &Arc<Dependencies>) {
         let _ = self.dependencies.set(Arc::downgrade(dependencies));
     }

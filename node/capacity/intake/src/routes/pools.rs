@@ -14,7 +14,7 @@ use node_api::pool_definitions::{
 };
 use node_api::prices::{PoolSettings, PoolSoftwareChange};
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Removal, RemovalQuery};
+use node_dependencies::{Removal, RemovalQuery};
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
 

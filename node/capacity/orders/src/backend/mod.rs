@@ -24,7 +24,7 @@ use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
 use node_api::problem::ApiError;
 use node_supply::plugins::{MANUAL, ManualBackend, NO_GATEWAY, Plugins, RunnerProgram};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, broadcast};

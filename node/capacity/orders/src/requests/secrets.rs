@@ -62,7 +62,6 @@ impl Orders {
     }
 
     /// The user and the SSH port with which a machine was handed over.
-    #[doc(hidden)]
     pub fn login_of(&self, machine: ResourceTag) -> Option<(String, Option<u16>)> {
         let order = self.get(&OrderKey::Machine(machine))?;
         let secret = decrypt(&self.parts.vault, &order.view.id, order.secret.as_ref()?).ok()?;

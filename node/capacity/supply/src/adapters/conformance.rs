@@ -6,7 +6,7 @@ use adapter_host::conformance;
 use adapter_host::conformance::{CaseResult, Options, programs};
 use cpi::resource::PoolSpec;
 use node_api::adapters::{AdapterTestView, CaseView};
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -18,7 +18,7 @@ use node_api::problem::{ApiError, Code, FieldError};
 use node_config::PluginSection;
 use node_http::ports::AdapterPort;
 use node_tasks::negotiation::{HandleError, NegotiationHandle};
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -48,12 +48,6 @@ impl Adapters {
             all.push((name, kind, ready));
         }
         all
-    }
-
-    /// The name of [`Self::readiness`] in release 0.1.0.
-    #[deprecated(note = "renamed to `readiness`")]
-    pub async fn standing(&self) -> Vec<(String, String, bool)> {
-        self.readiness().await
     }
 
     fn adapter(&self, name: &str) -> Result<Arc<dyn Adapter>, ApiError> {

@@ -19,7 +19,7 @@ use cpi::resource::PoolSpec;
 use node_api::additions::{AddAdapter, AdditionState, AdditionStep, AdditionView, DiscoveredClass, PlatformKind};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_tasks::negotiation::NegotiationHandle;
-use node_telemetry::internal::{spawn_blocking, spawn_task};
+use node_telemetry::spawn::{spawn_blocking, spawn_task};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -3,11 +3,11 @@
 use crate::pools::PoolService;
 use adapter_contract::sync::lock;
 use bytes::Bytes;
+use consensus_base::time::Monotonic;
 use consensus_core::capability::CATALOGUE;
 use consensus_core::catalogue::{Catalogue, Publisher, Report, Subscriber, Supply, Update};
 use consensus_core::catalogue::{FETCH_BYTES_MAX, FETCH_TIMEOUT_MS, REPORT_BYTES_MAX};
 use consensus_core::negotiation::{DigestPace, Negotiator};
-use consensus_core::time::Monotonic;
 use cpi::ids::MemberId;
 use node_mesh::{CallError, Endpoint, MeshHandle};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! Verifies incoming capacity digests before they are forwarded, and serves this region's digest on request.
 
 use bytes::Bytes;
-use consensus_core::envelope::{Envelope, Federation, OpenError, StatementKind};
+use consensus_base::envelope::{Envelope, Federation, OpenError, StatementKind};
 use consensus_core::negotiation::{DIGEST_BYTES_MAX, Digest};
 use cpi::ids::MemberId;
 use node_membership::known::KnownMembers;

@@ -2,7 +2,7 @@
 
 use super::*;
 use async_trait::async_trait;
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::negotiation::{Digest, DigestPace, Input, PoolDigest};
 use cpi::identifier::Cpi;
 use cpi::ids::{MemberId, StableKey};

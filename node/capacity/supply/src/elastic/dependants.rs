@@ -4,7 +4,7 @@
 use super::Elastic;
 use async_trait::async_trait;
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Dependant, Effect, Kind, Object, Source};
+use node_dependencies::{Dependant, Effect, Kind, Object, Source};
 
 #[async_trait]
 impl Source for Elastic {

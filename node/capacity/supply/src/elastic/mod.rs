@@ -21,7 +21,7 @@ use crate::operations::service::OperationService;
 use crate::plugins::Plugins;
 use crate::workers::{Hardware, Vacancies, Workers};
 use adapter_contract::sync::lock;
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use consensus_store::{Records, StoreError};
 use cpi::ids::ContentDigest;
 use node_api::alerts::NewAlert;

@@ -3,7 +3,7 @@
 use super::Elastic;
 use super::controller::{Event, Observation};
 use super::state::{Machine, Phase, Pool};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use node_api::elastic::{ElasticMachine, ElasticMachineState, ElasticPool};
 use node_api::time::{now_ms, rfc3339};
 use node_telemetry::metrics::Metrics;

@@ -3,7 +3,7 @@
 use super::{Hosts, Machine, reason_of};
 use adapter_contract::host::{HostRequest, Severity};
 use adapter_contract::sync::lock;
-use consensus_gang::internal::{EndCause, Verdict};
+use consensus_gang::{EndCause, Verdict};
 use node_runs::review::RunEnding;
 use std::time::{Duration, Instant};
 

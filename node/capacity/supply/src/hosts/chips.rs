@@ -86,14 +86,12 @@ impl Host {
 
 impl Hosts {
     /// The chips with this unique id, from an index. There are several only if a chip was moved.
-    #[doc(hidden)]
     pub fn chips_with_uid(&self, uid: &str) -> Vec<HostChip> {
         let places = self.table.places_of_chip(uid);
         places.iter().filter_map(|(host, device)| self.table.with(host, |host| host.chip_state(device))).collect()
     }
 
     /// The chips of each host that has any, by the host's name.
-    #[doc(hidden)]
     pub fn chips_by_host(&self) -> impl Iterator<Item = (String, Vec<HostChip>)> {
         // Locks each host in turn, so that a long list does not delay a lookup.
         self.table.names_with_chips().into_iter().map(|name| {
@@ -104,7 +102,6 @@ impl Hosts {
     }
 
     /// `None` if there is no such host, or it has never connected.
-    #[doc(hidden)]
     pub fn place_of(&self, host: &str) -> Option<HostPlace> {
         if host == NODE_HOST {
             return Some(HostPlace { pools: self.plugins.backends().pools_of(LOCAL), ..HostPlace::default() });

@@ -20,7 +20,6 @@ impl Hosts {
     }
 
     /// Serves the endpoint that origins poll.
-    #[doc(hidden)]
     pub fn serve_departures(self: &Arc<Self>, mesh: &MeshHandle) {
         mesh.serve(DEPARTURES, Arc::downgrade(self), |hosts, origin, tasks| async move {
             let hosts = hosts.upgrade().ok_or_else(|| "the node is stopping".to_owned())?;

@@ -7,7 +7,7 @@ use cpi::reason::{Reason, ReasonCode};
 use jiff::Timestamp;
 use node_api::hosts::{DEADLINE_S_MAX, DrainRequest};
 use node_api::problem::{ApiError, FieldError};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -111,7 +111,6 @@ impl Hosts {
     }
 
     /// The drains that cover `pool`, each with the ms until its deadline if it has one.
-    #[doc(hidden)]
     pub fn drains_of(&self, pool: &str) -> Result<Vec<Option<u64>>, ApiError> {
         let covers = |drain: &&Drain| match &drain.scope {
             Scope::Region => true,

@@ -6,7 +6,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::TaskId;
 use node_api::chips::ChipFaultView;
 use node_api::hosts::HostFault;
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_storage::gate::{self, Action};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
@@ -137,13 +137,11 @@ fn update(history: &mut Vec<ChipFaultView>, current: &[ChipFaultView], now: &str
 
 impl Hosts {
     /// The faults of the chip with this unique id, oldest first.
-    #[doc(hidden)]
     pub fn chip_faults(&self, uid: &str) -> Result<Vec<ChipFaultView>, StoreError> {
         Ok(CHIP_HISTORY.get(&self.table.records, uid)?.unwrap_or_default())
     }
 
     /// The chips that the runs of `task` had in this region.
-    #[doc(hidden)]
     pub fn chips_of_task(&self, task: TaskId) -> Result<Vec<RunChips>, StoreError> {
         RUN_CHIPS.rows(&self.table.records).within(&task).values().collect()
     }

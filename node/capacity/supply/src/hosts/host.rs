@@ -5,7 +5,7 @@ use super::history::RunChips;
 use adapter_contract::contract::RunKey;
 use adapter_contract::host::{ChipReport, HostReport, Problem, Severity};
 use node_api::hosts::{HostFault, HostPart, HostState};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -22,10 +22,8 @@ mod review;
 mod streaks;
 mod table;
 
-#[doc(hidden)]
 pub use chips::{HostChip, HostPlace, chip_uid, host_address};
 pub(crate) use drains::{Scope, deadline_of};
-#[doc(hidden)]
 pub use history::RunChips;
 pub(crate) use table::HostTable;
 

@@ -8,7 +8,7 @@ use adapter_contract::contract::RunKey;
 use adapter_contract::host::{HostRequest, Severity};
 use adapter_contract::sync::lock;
 use consensus_core::negotiation::{Attempt, HostInput, LeaseRecord};
-use consensus_gang::internal::{EndCause, Verdict};
+use consensus_gang::{EndCause, Verdict};
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::Owner;
 use node_api::hosts::{HostState, NODE_HOST};

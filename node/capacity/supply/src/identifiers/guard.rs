@@ -2,7 +2,7 @@
 
 use super::derive::{is_derived, is_of_stored_pool};
 use crate::plugins::Plugins;
-use consensus_core::registry::IdentifierRecord;
+use consensus_registry::IdentifierRecord;
 use cpi::identifier::{Cpi, CpiFields};
 use cpi::ids::StableKey;
 use cpi::resource::PoolSpec;

@@ -12,11 +12,10 @@ mod guard;
 mod plan;
 mod successors;
 
-#[doc(hidden)]
 pub use guard::IdentifierGuard;
 
 use crate::plugins::{InventorySource, Plugins};
-use consensus_core::registry::{IdentifierRecord, IdentifierState, MemberRecord, RegistryReader, SearchQuery};
+use consensus_registry::{IdentifierRecord, IdentifierState, MemberRecord, RegistryReader, SearchQuery};
 use cpi::identifier::{Cpi, CpiError};
 use cpi::ids::StableKey;
 use cpi::resource::{PoolSpec, ServerClass};

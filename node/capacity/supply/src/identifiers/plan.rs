@@ -1,6 +1,6 @@
 //! Decides which registry writes bring the pools' identifiers up to date, and delays those that may be transient.
 
-use consensus_core::registry::{IdentifierRecord, IdentifierState};
+use consensus_registry::{IdentifierRecord, IdentifierState};
 use cpi::identifier::Cpi;
 use cpi::ids::StableKey;
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ fn changes_stated_fields(old: &str, new: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::time::Timestamp;
+    use consensus_base::time::Timestamp;
     use cpi::ids::MemberId;
 
     const KEY: StableKey = StableKey([1; 16]);

@@ -11,18 +11,18 @@ use adapter_contract::resources::{
     PowerAction, ProvisionRequest, ReserveRequest, Resource, ResourceState, ResourceTag,
 };
 use adapter_contract::vault::Vault;
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_core::operation::{
     Action, Input, Observation, OperationConfig, OperationRecord, Operations, QuestionId, Verb,
 };
-use consensus_core::time::{Monotonic, Now, Timestamp};
 use consensus_store::StoreError;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
 use node_runs::backends::Backends;
 use node_telemetry::background;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -118,7 +118,6 @@ impl OperationHandle {
     }
 
     /// Why the platform has not accepted an open operation so far.
-    #[doc(hidden)]
     pub fn refusal(&self, id: TaskId) -> Option<Reason> {
         lock(&self.refusals).get(&id).cloned()
     }

@@ -1,6 +1,6 @@
 //! Eviction order of ended operations.
 
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::TaskId;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Storage of operations: one row each, plus the last revision delivered to its webhook. A machine's project has a row
 //! of its own, because the machine can outlive the records of its operations.
 
-use consensus_core::codec::CodecError;
+use consensus_base::codec::CodecError;
 use consensus_core::operation::{OperationPhase, OperationRecord, Verb};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::TaskId;
@@ -94,21 +94,9 @@ impl OperationRows {
         Ok(DELIVERED.get(&self.0, &id)?.unwrap_or(0))
     }
 
-    /// The name of [`Self::delivered_revision`] in release 0.1.0.
-    #[deprecated(note = "renamed to `delivered_revision`")]
-    pub fn heard(&self, id: TaskId) -> Result<u32, OperationRowsError> {
-        self.delivered_revision(id)
-    }
-
     /// Durably records that `revision` was delivered to the webhook.
     pub async fn set_delivered_revision(&self, id: TaskId, revision: u32) -> Result<(), StoreError> {
         DELIVERED.store(&self.0, &id, &revision).await
-    }
-
-    /// The name of [`Self::set_delivered_revision`] in release 0.1.0.
-    #[deprecated(note = "renamed to `set_delivered_revision`")]
-    pub async fn put_heard(&self, id: TaskId, revision: u32) -> Result<(), StoreError> {
-        self.set_delivered_revision(id, revision).await
     }
 }
 
@@ -117,7 +105,7 @@ node_storage::stored_tables!(binary: OPERATIONS, OWNERS, DELIVERED);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::time::Timestamp;
+    use consensus_base::time::Timestamp;
 
     #[test]
     fn a_machine_keeps_its_project_until_its_release_is_evicted() {

@@ -5,8 +5,8 @@ use crate::plugins::Plugins;
 use adapter_contract::resources::{ProvisionRequest, ReserveRequest, ResourceTag, VolumeNeed};
 use async_trait::async_trait;
 use bytes::Bytes;
+use consensus_base::time::Timestamp;
 use consensus_core::operation::{OperationPhase, OperationRecord, Verb};
-use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
 use cpi::resource::Quantity;
@@ -35,7 +35,6 @@ pub struct OperationService {
 
 /// Admits and records the operations on machines that users begin. `node-machines` depends on this crate, and
 /// implements it.
-#[doc(hidden)]
 #[async_trait]
 pub trait MachineGate: Send + Sync {
     /// Begins a valid operation that is no repetition, unless the machine's pool, quota or owner forbids it.
@@ -103,7 +102,6 @@ impl OperationService {
     }
 
     /// Validates `request`, and returns the operation that it would begin.
-    #[doc(hidden)]
     pub fn record(
         &self,
         principal: &str,

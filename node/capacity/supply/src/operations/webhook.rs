@@ -8,7 +8,7 @@ use adapter_contract::vault::Vault;
 use consensus_core::operation::OperationRecord;
 use cpi::ids::TaskId;
 use node_api::operations::OperationView;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use node_webhook::{Backoff, GIVE_UP, Notify, Sender};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -32,7 +32,6 @@ impl PoolAttributes {
 
 impl Plugins {
     /// Replaces the attributes of all pools. A network applies from the next [`Self::set_stored`].
-    #[doc(hidden)]
     pub fn set_attributes(&self, pools: BTreeMap<String, PoolAttributes>) {
         lock(&self.seen).attributes = pools;
     }
@@ -42,7 +41,6 @@ impl Plugins {
     }
 
     /// The networks that the operator has chosen for the `local` pools among `stored`.
-    #[doc(hidden)]
     pub fn stated_networks(&self, stored: &StoredPools) -> BTreeMap<String, Network> {
         let seen = lock(&self.seen);
         let local = stored.pools.values().filter(|pool| pool.backend == "local");
@@ -50,20 +48,17 @@ impl Plugins {
     }
 
     /// The network of a pool, if the configuration or the operator has chosen one.
-    #[doc(hidden)]
     pub fn network_of(&self, pool: &str) -> Option<Network> {
         lock(&self.config).pool_networks.get(pool).copied()
     }
 
     /// Whether the configuration has the node maintain the identifiers of pools that are not defined at run time.
-    #[doc(hidden)]
     pub fn has_automatic_identifiers(&self) -> bool {
         lock(&self.config).identifiers.automatic
     }
 
     /// A pool's service types besides `JB`: the stated ones, or else those of its backend. `None` if they are unknown
     /// because its plugin has not started.
-    #[doc(hidden)]
     pub fn further_services(&self, backend: &str, attributes: &PoolAttributes) -> Option<Vec<String>> {
         if !attributes.services.is_empty() {
             return Some(attributes.services.iter().filter(|code| *code != PRIMARY_SERVICE).cloned().collect());

@@ -27,7 +27,6 @@ pub(super) fn summarise(adapter: &str, servers: &BTreeMap<String, String>) -> BT
 
 impl Plugins {
     /// By plugin and subject, the summaries of alerts about dead servers. They stay while a plugin cannot be polled.
-    #[doc(hidden)]
     pub fn dead_servers(&self) -> BTreeMap<String, BTreeMap<String, String>> {
         let mut summaries = lock(&self.seen).dead_servers.clone();
 

@@ -3,7 +3,7 @@
 use super::{Plugins, RegisterError};
 use async_trait::async_trait;
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Effect, Id, Kind, Object, Source};
+use node_dependencies::{Effect, Id, Kind, Object, Source};
 
 impl Plugins {
     /// Fails unless an adapter could be removed once nothing uses its pools.

@@ -77,7 +77,6 @@ impl Plugins {
     }
 
     /// Why a plugin's pool offers nothing, or less than the plugin lists, by pool. Omits pools without a current report.
-    #[doc(hidden)]
     pub fn inventory_problems(&self) -> BTreeMap<String, Vec<String>> {
         let plugins = self.plugin_names();
         let seen = lock(&self.seen);

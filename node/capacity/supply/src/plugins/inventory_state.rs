@@ -9,7 +9,7 @@ use consensus_core::negotiation::{OwnPool, PlatformLimits, Restrictions};
 use cpi::resource::{Firmness, PoolSpec, ServerClass, VolumePlace};
 use cpi::task::job::JobFeatures;
 use node_api::collection::ClassField;
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_config::NodeConfig;
 use node_runs::backends::Backends;
 use std::collections::{BTreeMap, BTreeSet};

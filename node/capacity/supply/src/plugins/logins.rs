@@ -10,7 +10,6 @@ const LOST_INFIX: &str = " is lost";
 const ADVICE_PREFIX: &str = "to log in again";
 
 /// A login without a connection.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LostLogin {
     pub adapter: String,
@@ -41,7 +40,6 @@ fn lost_in(adapter: &str, notes: &[String]) -> Vec<LostLogin> {
 
 impl Plugins {
     /// The lost logins of all plugins, as of their last heartbeats.
-    #[doc(hidden)]
     pub fn lost_logins(&self) -> Vec<LostLogin> {
         let mut lost = Vec::new();
         for plugin in self.host().list() {

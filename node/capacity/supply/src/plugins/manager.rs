@@ -11,14 +11,13 @@ use super::settings::{gateway_config, plugins_dir, spec_of, timing};
 use super::stored::StoredPools;
 use crate::workers::Workers;
 use adapter_contract::vault::{OpenVaultError, Vault};
-use adapter_host::internal::WorkerSettings;
 use adapter_host::{
     AddPluginError, Authority, AuthorityError, ContainersConfig, HostConfig, ImageSpec, Launch, OpenListenerError,
-    PluginHost, Versions,
+    PluginHost, Versions, WorkerSettings,
 };
 use adapter_runner::{GatewayError, RunnerGateway};
 use arc_swap::ArcSwap;
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use consensus_core::negotiation::OwnPool;
 use consensus_store::{Records, StoreError};
 use cpi::dictionary::Dictionary;
@@ -107,7 +106,6 @@ impl Plugins {
     }
 
     /// Like [`Self::open`], with the settings that workers receive when they connect.
-    #[doc(hidden)]
     pub async fn open_with(
         config: &NodeConfig,
         records: Records,
@@ -270,7 +268,6 @@ impl Plugins {
     }
 
     /// Like [`Self::own_pools`], without a lock or a copy. The pointer stays the same until the pools change.
-    #[doc(hidden)]
     pub fn shared_own_pools(&self) -> Arc<Vec<OwnPool>> {
         self.sent_pools.load_full()
     }

@@ -2,8 +2,9 @@
 
 use super::manager::{Plugins, lock};
 use crate::hosts::unstored;
-use consensus_core::internal::{BookingTerms, CancellationTerms};
-use consensus_core::negotiation::{HISTORY_HOURS, HOUR_MS, Negotiator, Series, Signal, SpotTerms};
+use consensus_core::negotiation::{
+    BookingTerms, CancellationTerms, HISTORY_HOURS, HOUR_MS, Negotiator, Series, Signal, SpotTerms,
+};
 use consensus_store::{Records, StoreError};
 use node_api::booking_terms::ChangeBookingTerms;
 use node_api::problem::{ApiError, FieldError};

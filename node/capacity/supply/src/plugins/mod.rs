@@ -43,11 +43,9 @@ mod worker_pools;
 pub(crate) use added::installed_program;
 pub use added_gateway::serve_added_gateway_at;
 pub(crate) use added_gateway::{OpenGateway, check_address};
-#[doc(hidden)]
 pub use attributes::PoolAttributes;
 pub use discovery::{Discovered, ObservedPool};
 pub(crate) use inventory_state::InventorySource;
-#[doc(hidden)]
 pub use logins::LostLogin;
 pub use manager::{Plugins, PluginsError};
 pub use manual::{MANUAL, ManualBackend, NO_GATEWAY};

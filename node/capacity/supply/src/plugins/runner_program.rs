@@ -4,7 +4,7 @@ use adapter_files::store::Hasher;
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use futures::{Stream, TryStreamExt as _};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;

@@ -1,7 +1,7 @@
 //! The default image and the architecture of each pool, and whether it builds environments.
 
 use super::manager::{Plugins, lock};
-use consensus_core::internal::PoolSoftware;
+use consensus_core::catalogue::PoolSoftware;
 use cpi::resource::{PoolSpec, ServerClass};
 use cpi::task::job::{Architecture, JobFeatures};
 use node_config::Network;
@@ -30,21 +30,18 @@ impl Settings {
 
 impl Plugins {
     /// Sets the software of the configured pools. Call it before the negotiator starts.
-    #[doc(hidden)]
     pub fn set_software_by_config(&self, pools: BTreeMap<String, SoftwareSettings>) {
         lock(&self.software).configured = pools;
         self.share_default_images();
     }
 
     /// Replaces that of the other pools. Follow it with [`Self::announce_stored`] once the negotiator runs.
-    #[doc(hidden)]
     pub fn set_software_by_setting(&self, pools: BTreeMap<String, SoftwareSettings>) {
         lock(&self.software).changed = pools;
         self.share_default_images();
     }
 
     /// What the operator has stated about a pool.
-    #[doc(hidden)]
     pub fn software_settings(&self, pool: &str) -> SoftwareSettings {
         lock(&self.software).all().remove(pool).unwrap_or_default()
     }

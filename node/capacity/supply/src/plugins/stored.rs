@@ -140,7 +140,6 @@ impl Plugins {
 
     /// Sets the system call filter and the closed addresses of `local` runs. Call it before the first
     /// [`Self::set_stored`].
-    #[doc(hidden)]
     pub async fn set_local_sandbox(&self, sandbox: adapter_builtin::local::SandboxOptions) {
         self.builtin.lock().await.sandbox = sandbox;
     }

@@ -1,9 +1,9 @@
 //! Adds the terms of sale to listed pools, and finds what this region's pools give away.
 
 use super::{PoolError, PoolService};
+use consensus_base::time::Timestamp;
 use consensus_core::catalogue::PoolTerms;
 use consensus_core::negotiation::{ClassPrice, Negotiator};
-use consensus_core::time::Timestamp;
 use cpi::resource::{PoolSpec, Quantity};
 use node_api::pools::PoolView;
 use node_api::prices::{PriceProblem, PriceWarning, PricedPool};

@@ -9,7 +9,7 @@ use node_api::adapters::{
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::platforms::{ServerView, VolumeView};
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Kind, Removal, RemovalQuery};
+use node_dependencies::{Kind, Removal, RemovalQuery};
 use node_http::extract::{Json, Path, Query};
 use node_http::idempotency::answer_once;
 use node_http::state::AppState;

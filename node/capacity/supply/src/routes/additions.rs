@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use node_api::additions::{AddAdapter, AdditionView};
 use node_api::problem::{ApiError, Code};
 use node_http::extract::{Json, Path, Service};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
 
 type Supply = Result<Service<Arc<Additions>>, ApiError>;

@@ -3,7 +3,7 @@
 use axum::extract::State;
 use node_api::members::MemberView;
 use node_api::problem::{ApiError, Code, FieldError};
-use node_dependencies::internal::{Kind, Mode, Removal, RemovalQuery};
+use node_dependencies::{Kind, Mode, Removal, RemovalQuery};
 use node_http::extract::{Json, Query, Service};
 use node_http::state::AppState;
 use node_membership::proposals::ProposalDriver;

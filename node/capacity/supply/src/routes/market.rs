@@ -3,8 +3,8 @@
 use crate::plugins::Plugins;
 use crate::pools::PoolService;
 use axum::http::StatusCode;
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::HOUR_MS;
-use consensus_core::time::Timestamp;
 use node_api::problem::{ApiError, Code};
 use node_api::spot::{AddPoints, ChangeSpot, SeriesPoint, SeriesView, SpotView};
 use node_api::time::rfc3339;

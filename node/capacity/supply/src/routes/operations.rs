@@ -21,7 +21,7 @@ use node_http::state::AppState;
 use node_registry::routes::identifiers::Nothing;
 use node_tasks::negotiation::NegotiationHandle;
 use node_tasks::service::TaskError;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::Deserialize;
 use std::sync::Arc;
 use tokio::sync::Semaphore;

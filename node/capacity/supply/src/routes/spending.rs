@@ -1,7 +1,7 @@
 //! What an operation on a machine or a reservation commits its project to.
 
 use crate::operations::service::{OperationService, RESERVED_S_MAX, operation_id};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::resource::Quantity;
 use node_api::access::Owner;

@@ -8,7 +8,7 @@ use node_api::hosts::DrainRequest;
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::ApiError;
 use node_api::workers::{InviteWorker, NetworkedWorker, WorkerInvitation, WorkerNetwork, WorkerView};
-use node_dependencies::internal::{Kind, Mode, Removal};
+use node_dependencies::{Kind, Mode, Removal};
 use node_http::extract::{Json, Path, Query, Service};
 use node_registry::routes::identifiers::Nothing;
 use serde::Deserialize;

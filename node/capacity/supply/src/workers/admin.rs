@@ -10,7 +10,7 @@ use node_api::hosts::{HostPart, HostState};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::workers::{NetworkedWorker, WorkerNetwork, WorkerState, WorkerView};
 use node_tasks::negotiation::ProviderRun;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 

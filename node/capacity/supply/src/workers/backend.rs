@@ -8,21 +8,21 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
-use adapter_contract::internal::{CONFINED_CHIPS_VARIABLE, CONFINEMENT_FEATURE, steady_ms};
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::resources::Capabilities;
 use adapter_contract::sync::lock;
 use adapter_contract::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeRequest};
+use adapter_contract::{CONFINED_CHIPS_VARIABLE, CONFINEMENT_FEATURE, steady_ms};
 use adapter_host::WORKER_POOL;
 use async_trait::async_trait;
-use consensus_gang::internal::Verdict;
+use consensus_gang::Verdict;
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
 use futures::future::join_all;
 use node_api::workers::WORKERS_BACKEND;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::broadcast;
 

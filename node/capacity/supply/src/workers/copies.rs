@@ -4,7 +4,7 @@ use super::Workers;
 use crate::hosts::unstored;
 use crate::plugins::Plugins;
 use adapter_contract::sync::lock;
-use adapter_host::internal::{Lineage, RefusedCopy};
+use adapter_host::{Lineage, RefusedCopy};
 use consensus_store::StoreError;
 use node_api::alerts::NewAlert;
 use node_api::problem::{ApiError, Code};
@@ -24,7 +24,6 @@ const ALERT_INTERVAL: Duration = Duration::from_secs(600);
 
 impl Plugins {
     /// Stores the workers' lineages and reports their copies, until `stop` is cancelled.
-    #[doc(hidden)]
     pub fn watch_worker_copies(&self, raise: Box<dyn Fn(NewAlert) + Send + Sync>, stop: &CancellationToken) {
         let workers = Arc::clone(self.workers());
         if workers.host.authority().is_some() {

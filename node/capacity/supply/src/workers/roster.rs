@@ -5,7 +5,7 @@
 //! number of a removed worker stays closed until another worker takes it.
 
 use crate::hosts::HostPlace;
-use adapter_contract::internal::CONFINEMENT_FEATURE;
+use adapter_contract::CONFINEMENT_FEATURE;
 use cpi::resource::{ChipModel, Quantity, ServerClass};
 use cpi::task::job::JobFeatures;
 use serde::{Deserialize, Serialize};

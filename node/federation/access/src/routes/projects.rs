@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use node_api::access::{NewProject, ProjectView};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Kind, Removal, RemovalQuery};
+use node_dependencies::{Kind, Removal, RemovalQuery};
 use node_http::audited::hidden_if;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};

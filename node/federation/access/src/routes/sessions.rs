@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use node_api::access::{Identity, NewSession, Session};
 use node_api::problem::ApiError;
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_http::authenticate::{csrf_token, session_cookie};
 use node_http::caller::Caller;
 use node_http::extract::{Json, Service};

@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use node_api::access::{DeviceLogin, DevicePending, DevicePoll, LoginMethods, Session};
 use node_api::problem::{ApiError, Code};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_http::address::client_address;
 use node_http::authenticate::{cookie, session_cookie};
 use node_http::extract::{Json, Query, Service};

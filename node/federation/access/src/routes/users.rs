@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use node_api::access::{NewUser, SetPassword, UserChange, UserView};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Kind, Removal, RemovalQuery};
+use node_dependencies::{Kind, Removal, RemovalQuery};
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::guard::PasswordGate;

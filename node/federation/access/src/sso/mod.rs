@@ -10,7 +10,6 @@ mod accounts;
 mod browser;
 mod credentials;
 mod device;
-#[doc(hidden)] // for the fuzz targets
 pub mod fuzzing;
 mod id_token;
 mod leavers;
@@ -32,7 +31,7 @@ use crate::Access;
 use crate::sessions::Started;
 use accounts::Profile;
 use adapter_contract::vault::Vault;
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use node_api::alerts::NewAlert;
 use node_api::problem::{ApiError, Code};
 use node_config::OidcSection;

@@ -118,13 +118,11 @@ impl Directory {
 
 impl Sso {
     /// Sets where alerts about rejected users go. Call it before [`Self::renew_sessions`].
-    #[doc(hidden)]
     pub fn send_alerts_to(&self, alert: Box<dyn Fn(NewAlert) + Send + Sync>) {
         self.0.alert.get_or_init(|| alert);
     }
 
     /// Lets device logins outlast 12 hours. Returns the task that checks them with the provider until `stop`.
-    #[doc(hidden)]
     pub fn renew_sessions(self, vault: Arc<Vault>, stop: CancellationToken) -> impl Future<Output = Option<()>> {
         self.0.vault.get_or_init(|| vault);
 

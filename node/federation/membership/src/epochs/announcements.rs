@@ -6,12 +6,12 @@
 use super::superseded;
 use crate::join::{Membership, RosterSeed};
 use crate::recovery::Draft;
-use consensus_core::registry::Recovery;
 use consensus_raft::RegistryHandle;
+use consensus_registry::Recovery;
 use cpi::ids::MemberId;
 use node_mesh::{Codec, Endpoint, MeshHandle};
 use node_registry::transport::RegistryTopic;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::Mutex;

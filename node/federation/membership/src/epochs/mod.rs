@@ -7,10 +7,3 @@ pub(crate) mod superseded;
 
 pub use announcements::{EpochAnnouncements, announce_epoch};
 pub use resend::resend;
-
-/// The name of [`EpochAnnouncements`] in release 0.1.0.
-#[deprecated(note = "renamed to `EpochAnnouncements`")]
-pub type EpochNews = EpochAnnouncements;
-// The name in release 0.1.0. A re-export cannot be marked as deprecated.
-#[doc(hidden)]
-pub use announcements::announce_epoch as tell;

@@ -1,15 +1,15 @@
 //! After a recovery, resubmits this member's identifiers that the old registry had and the new one lacks.
 
 use crate::recovery::{is_resent, replaced, set_resent};
-use consensus_core::registry::command::{COMMAND_BYTES_MAX, REGISTRATIONS_MAX};
-use consensus_core::registry::internal::Command;
-use consensus_core::registry::{IdentifierState, NewerRegistration, Registration, RegistryReader, SearchQuery};
+use consensus_registry::command::{COMMAND_BYTES_MAX, REGISTRATIONS_MAX};
+use consensus_registry::internal::Command;
+use consensus_registry::{IdentifierState, NewerRegistration, Registration, RegistryReader, SearchQuery};
 use consensus_store::{StateDb, StoreError};
 use cpi::dictionary::Dictionary;
 use cpi::identifier::Relayed;
 use cpi::ids::MemberId;
 use node_registry::interface::{Outcome, Registry, RegistryError};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

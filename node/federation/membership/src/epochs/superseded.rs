@@ -3,9 +3,9 @@
 
 use crate::join::Membership;
 use adapter_contract::vault::replace_file;
-use consensus_core::envelope::Federation;
-use consensus_core::registry::{Recovery, SignedVote};
+use consensus_base::envelope::Federation;
 use consensus_raft::RegistryHandle;
+use consensus_registry::{Recovery, SignedVote};
 use cpi::ids::MemberId;
 use std::io;
 use std::path::Path;

@@ -3,7 +3,7 @@
 use super::Governance;
 use crate::service::LEADER_CONTACT_MAX;
 use adapter_contract::sync::lock;
-use consensus_core::registry::governance::{Action, Attendance, Contact};
+use consensus_registry::governance::{Action, Attendance, Contact};
 use consensus_store::{Records, StoreError};
 use node_storage::{Table, tables};
 use node_telemetry::background::Ticks;

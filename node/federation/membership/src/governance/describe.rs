@@ -1,8 +1,8 @@
 //! Says what each kind of proposal would change.
 
 use crate::join::PendingJoin;
-use consensus_core::registry::governance::{Change, Rules};
-use consensus_core::registry::{FederationPolicy, MemberRecord, Proposal, RegistryReader, Standing};
+use consensus_registry::governance::{Change, Rules};
+use consensus_registry::{FederationPolicy, MemberRecord, Proposal, RegistryReader, Standing};
 use cpi::dictionary::difference::Difference;
 use cpi::ids::MemberId;
 use node_api::members::ApprovalRule;

@@ -3,9 +3,9 @@
 use super::Governance;
 use super::describe::period;
 use adapter_contract::sync::lock;
-use consensus_core::registry::governance::{Electorate, VotingStatus};
-use consensus_core::registry::{MemberRecord, RegistryReader};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
+use consensus_registry::governance::{Electorate, VotingStatus};
+use consensus_registry::{MemberRecord, RegistryReader};
 use cpi::ids::MemberId;
 use node_api::proposals::{ElectorView, GovernanceView, MarginState, VotingState};
 use node_api::time::{now, rfc3339};

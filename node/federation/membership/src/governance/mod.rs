@@ -8,7 +8,7 @@
 //! | status, codes, location, policy, recovery | gossiped ([`crate::proposals`]) | in the registry |
 //! | probation, rules, dictionary | in the registry | in the registry |
 //!
-//! The registry's part is [`consensus_core::registry::governance`].
+//! The registry's part is [`consensus_registry::governance`].
 
 mod attendance;
 mod describe;
@@ -21,9 +21,9 @@ pub use routes::router;
 
 use crate::join::{Approvals, ApproveError};
 use crate::proposals::{ProposalDriver, ProposalOutcome};
-use consensus_core::registry::Response;
-use consensus_core::registry::governance::{Action, Attendance, Subject};
 use consensus_raft::RegistryHandle;
+use consensus_registry::Response;
+use consensus_registry::governance::{Action, Attendance, Subject};
 use consensus_store::{Records, StoreError};
 use cpi::ids::MemberId;
 use list::{Listed, Source};

@@ -2,9 +2,9 @@
 
 use super::Governance;
 use super::describe::regions;
-use consensus_core::registry::governance::{Action, Change, Rules};
-use consensus_core::registry::motion::REASON_CHARS_MAX;
-use consensus_core::registry::{RegistryReader, Standing};
+use consensus_registry::governance::{Action, Change, Rules};
+use consensus_registry::motion::REASON_CHARS_MAX;
+use consensus_registry::{RegistryReader, Standing};
 use cpi::ids::MemberId;
 use node_api::problem::{ApiError, FieldError};
 use node_api::proposals::{RulesChange, RulesOutcome, RulesView};

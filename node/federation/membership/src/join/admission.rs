@@ -8,12 +8,12 @@ use super::{ApproveError, Invitation, InvitationError, Invitations, InviteError,
 use crate::location::contradicting_country;
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::registry::command::JoinRequest;
-use consensus_core::registry::governance::ELECTORATE_FROM;
-use consensus_core::registry::internal::Command;
-use consensus_core::registry::{Admission, Genesis, MemberRecord, Refusal, RegistryReader, Response, Standing};
-use consensus_core::time::Timestamp;
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::time::Timestamp;
+use consensus_registry::command::JoinRequest;
+use consensus_registry::governance::ELECTORATE_FROM;
+use consensus_registry::internal::Command;
+use consensus_registry::{Admission, Genesis, MemberRecord, Refusal, RegistryReader, Response, Standing};
 use cpi::identifier::{CpiError, check_enterprise};
 use cpi::ids::{MemberId, RegionName};
 use cpi::resource::RegionPlace;
@@ -163,8 +163,8 @@ impl AdmissionHandler {
             .map(|region| region.parse::<RegionName>())
             .transpose()
             .map_err(|error| invalid("region", error.to_string()))?;
-        if enterprises.len() > consensus_core::registry::member::ENTERPRISES_MAX {
-            let most = consensus_core::registry::member::ENTERPRISES_MAX;
+        if enterprises.len() > consensus_registry::member::ENTERPRISES_MAX {
+            let most = consensus_registry::member::ENTERPRISES_MAX;
             return Err(invalid("enterprises", format!("at most {most} codes")));
         }
         // With an invalid code, the region would be admitted but unable to register anything.

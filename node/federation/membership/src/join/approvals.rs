@@ -13,10 +13,10 @@
 use super::admission::{AdmissionHandler, JoinDetails, PendingJoin, WaitingJoin, request_of};
 use super::joiner::check_proofs;
 use super::{ApproveError, InvitationError};
-use consensus_core::envelope::Envelope;
-use consensus_core::registry::MemberRecord;
-use consensus_core::registry::command::{Admission, JoinRequest};
-use consensus_core::time::Timestamp;
+use consensus_base::envelope::Envelope;
+use consensus_base::time::Timestamp;
+use consensus_registry::MemberRecord;
+use consensus_registry::command::{Admission, JoinRequest};
 use cpi::ids::MemberId;
 use node_mesh::{Codec, Endpoint, MeshHandle};
 use node_registry::transport::RegistryTopic;
@@ -106,12 +106,6 @@ impl Approvals {
         &self.admission
     }
 
-    /// The name of [`Self::admission_handler`] in release 0.1.0.
-    #[deprecated(note = "renamed to `admission_handler`")]
-    pub fn desk(&self) -> &Arc<AdmissionHandler> {
-        self.admission_handler()
-    }
-
     fn seen(&self) -> std::sync::MutexGuard<'_, BTreeMap<(MemberId, [u8; 32]), RemoteJoin>> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.retain(|_, join| join.at.elapsed() < FORGET_AFTER);
@@ -168,7 +162,6 @@ impl Approvals {
     }
 
     /// Serves the calls that [`Self::serve_peers`] does not, because releases before 0.5.0 lack them.
-    #[doc(hidden)]
     pub fn serve_details(self: Arc<Self>) {
         self.mesh.clone().serve(DETAILS, self, |approvals, from, all| async move {
             let mut seen = approvals.seen();

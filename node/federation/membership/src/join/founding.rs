@@ -1,9 +1,9 @@
 //! `causeway init`: creates a new federation's genesis record and first member.
 
 use super::{InitError, Membership, RosterSeed};
-use consensus_core::envelope::Federation;
-use consensus_core::registry::Genesis;
-use consensus_core::time::Timestamp;
+use consensus_base::envelope::Federation;
+use consensus_base::time::Timestamp;
+use consensus_registry::Genesis;
 use cpi::ids::MemberId;
 use cpi::resource::RegionPlace;
 use node_identity::Identity;

@@ -5,11 +5,11 @@
 
 use super::{Founding, InitError, Membership, found};
 use crate::proposals::{ProposalDriver, ProposalError};
-use consensus_core::registry::command::GOVERNANCE_FROM;
-use consensus_core::registry::governance::{Action, Change, Rules};
-use consensus_core::registry::internal::Command;
-use consensus_core::registry::{FederationPolicy, Proposal};
 use consensus_raft::RegistryHandle;
+use consensus_registry::command::GOVERNANCE_FROM;
+use consensus_registry::governance::{Action, Change, Rules};
+use consensus_registry::internal::Command;
+use consensus_registry::{FederationPolicy, Proposal};
 use node_api::members::ApprovalRule;
 use node_identity::{Signer, SignerError};
 use serde::{Deserialize, Serialize};
@@ -95,7 +95,7 @@ pub async fn apply_initial_policy(
 
 /// A joiner may have the files from an `init` that failed. A replica with a later Raft id is not the first one.
 fn is_first_replica(membership: &Membership) -> bool {
-    membership.is_founder() && membership.raft_id == consensus_core::registry::genesis::FOUNDER_RAFT_ID
+    membership.is_founder() && membership.raft_id == consensus_registry::genesis::FOUNDER_RAFT_ID
 }
 
 async fn set_policy(

@@ -1,9 +1,9 @@
 //! Invitation tokens: single-use, signed by the inviter, and encoded as one line of text.
 
 use super::InvitationError;
-use consensus_core::codec;
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::time::Timestamp;
+use consensus_base::codec;
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::time::Timestamp;
 use cpi::ids::{MemberId, RegionName};
 use serde::{Deserialize, Serialize};
 

@@ -6,10 +6,10 @@
 
 use super::AdmissionRegistry;
 use super::invitation::Token;
-use consensus_core::registry::Refusal;
-use consensus_core::registry::command::GOVERNANCE_FROM;
-use consensus_core::registry::internal::Command;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
+use consensus_registry::Refusal;
+use consensus_registry::command::GOVERNANCE_FROM;
+use consensus_registry::internal::Command;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{MemberId, RegionName};
 use data_encoding::HEXLOWER;

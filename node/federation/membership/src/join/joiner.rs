@@ -3,9 +3,9 @@
 use super::invitation::Token;
 use super::message::{Answer, Ask};
 use super::{InvitationError, JoinError, Membership, MembershipError};
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::registry::command::JoinRequest;
-use consensus_core::time::Timestamp;
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::time::Timestamp;
+use consensus_registry::command::JoinRequest;
 use cpi::resource::RegionPlace;
 use node_identity::Identity;
 use node_mesh::AskError;

@@ -2,9 +2,9 @@
 //! and when the roster changes; the registry has all other membership data.
 
 use super::MembershipError;
-use consensus_core::codec;
-use consensus_core::envelope::Federation;
-use consensus_core::registry::Genesis;
+use consensus_base::codec;
+use consensus_base::envelope::Federation;
+use consensus_registry::Genesis;
 use cpi::ids::{MemberId, RegionName};
 use serde::{Deserialize, Serialize};
 use std::io::Write as _;

@@ -1,10 +1,10 @@
 //! Messages between a joiner and the admitting member. Format version 1, and version 2 of the request.
 
 use super::RosterSeed;
-use consensus_core::codec;
-use consensus_core::codec::CodecError;
-use consensus_core::registry::Genesis;
-use consensus_core::registry::command::RING_VERSION_MAX;
+use consensus_base::codec;
+use consensus_base::codec::CodecError;
+use consensus_registry::Genesis;
+use consensus_registry::command::RING_VERSION_MAX;
 use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ const ANSWER_BYTES_MAX: usize = 4 << 20;
 pub(super) struct Ask {
     /// The invitation's envelope.
     pub invitation: Vec<u8>,
-    /// The envelope of [`consensus_core::registry::command::JoinRequest`], signed with the joiner's signing key.
+    /// The envelope of [`consensus_registry::command::JoinRequest`], signed with the joiner's signing key.
     pub request: Vec<u8>,
 }
 

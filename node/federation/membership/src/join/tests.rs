@@ -3,13 +3,13 @@
 use super::invitation::Token;
 use super::*;
 use async_trait::async_trait;
-use consensus_core::envelope::StatementKind;
-use consensus_core::registry::kv::MemoryKv;
-use consensus_core::registry::{
+use consensus_base::envelope::StatementKind;
+use consensus_base::time::Timestamp;
+use consensus_registry::kv::MemoryKv;
+use consensus_registry::{
     Command, Entry, EntryBody, FederationPolicy, Proposal, RegistryReader, RegistryState, Response, Standing,
     Statement, Vote,
 };
-use consensus_core::time::Timestamp;
 use consensus_store::Records;
 use cpi::ids::MemberId;
 use cpi::resource::RegionPlace;
@@ -34,7 +34,7 @@ fn place(region: &str) -> RegionPlace {
 /// A single-replica registry that commits immediately, unless `stuck` simulates a lost quorum.
 struct OneReplica {
     kv: Mutex<(MemoryKv, u64)>,
-    federation: consensus_core::envelope::Federation,
+    federation: consensus_base::envelope::Federation,
     stuck: Mutex<bool>,
 }
 
@@ -107,7 +107,7 @@ async fn founder() -> Founder {
         addresses: mesh.listening(),
     }]);
     // Register the founder's actual listen address.
-    let update = consensus_core::registry::command::MemberUpdate {
+    let update = consensus_registry::command::MemberUpdate {
         expected_revision: 1,
         addresses: Some(mesh.listening()),
         transport_key: None,
@@ -200,7 +200,7 @@ async fn bad_tokens_are_refused_with_clear_messages() {
     let mut forged = Token::parse(&token).expect("a token").invitation;
     forged.enterprises.push("C91110108MA00CP019A".to_owned());
     let federation = forged.federation;
-    let forged = consensus_core::envelope::Envelope::seal(
+    let forged = consensus_base::envelope::Envelope::seal(
         StatementKind::Invitation,
         federation,
         non_member.signing_key(),
@@ -250,11 +250,11 @@ async fn the_policy_can_require_several_approvals() {
     let dalian = Identity::load(&folders[0].path().join("keys")).expect("made by join");
     let waiting = founder.admission.waiting_joins().remove(0);
     assert_eq!((waiting.have, waiting.need), (1, 2));
-    let digest = consensus_core::registry::Admission::approval_of(&waiting.request, &waiting.enterprises);
-    let fewer = consensus_core::registry::Admission::approval_of(&waiting.request, &[]);
+    let digest = consensus_registry::Admission::approval_of(&waiting.request, &waiting.enterprises);
+    let fewer = consensus_registry::Admission::approval_of(&waiting.request, &[]);
     let federation = founder.registry.federation;
     let approve = |body: Vec<u8>| {
-        consensus_core::envelope::Envelope::seal(StatementKind::Approval, federation, dalian.signing_key(), 0, body)
+        consensus_base::envelope::Envelope::seal(StatementKind::Approval, federation, dalian.signing_key(), 0, body)
     };
     assert!(!founder.admission.add_approval(&approve(vec![0; 32])), "an approval of another digest does not count");
     assert!(

@@ -1,14 +1,16 @@
 //! The proposal driver: casts this member's votes, accepts those of others, and performs the vote table's actions.
 
-use consensus_core::envelope::{Federation, StatementKind};
-use consensus_core::internal::Shared;
-use consensus_core::membership::{OpenProposal, VoteAction, VoteId, VoteRefused, VoteTable, VoteTaken, now_for_votes};
-use consensus_core::registry::internal::Command;
-use consensus_core::registry::motion::VOTE_LIFETIME_MS;
-use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{Proposal, Response, SignedVote, Standing, Tally, Vote};
-use consensus_core::time::{Monotonic, Now, Timestamp};
+use consensus_base::envelope::{Federation, StatementKind};
+use consensus_base::shared::Shared;
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_raft::{RegistryHandle, Role};
+use consensus_registry::internal::Command;
+use consensus_registry::membership::{
+    OpenProposal, VoteAction, VoteId, VoteRefused, VoteTable, VoteTaken, now_for_votes,
+};
+use consensus_registry::motion::VOTE_LIFETIME_MS;
+use consensus_registry::propose_error::ProposeError;
+use consensus_registry::{Proposal, Response, SignedVote, Standing, Tally, Vote};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, MemberId};
 use node_identity::{Signer, SignerError};
@@ -186,12 +188,6 @@ impl ProposalDriver {
         kept_votes(&self.0.parts.records, &self.registry().federation())
     }
 
-    /// The name of [`Self::open_proposals`] in release 0.1.0.
-    #[deprecated(note = "renamed to `open_proposals`")]
-    pub fn open_motions(&self) -> Vec<OpenProposal> {
-        self.open_proposals()
-    }
-
     fn publish_statuses(&self) {
         let statuses = self.table().in_force(&self.registry().reader());
         self.0.statuses.send_if_modified(|known| {
@@ -209,7 +205,6 @@ impl ProposalDriver {
     }
 
     /// Whether the registry would lose its quorum with `member`.
-    #[doc(hidden)]
     pub fn needs(&self, member: MemberId) -> bool {
         is_needed(member, &self.registry().status().voters)
     }

@@ -1,7 +1,7 @@
 //! Voting on proposals: spreads votes by gossip and anti-entropy, applies suspensions and expulsions locally, and
 //! commits decisions to the registry.
 //!
-//! The sans-IO state machine is in [`consensus_core::membership`]; this module supplies its clock, storage and network.
+//! The sans-IO state machine is in [`consensus_registry::membership`]; this module supplies its clock, storage and network.
 
 mod driver;
 mod repair;

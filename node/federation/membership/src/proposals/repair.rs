@@ -2,12 +2,12 @@
 //! either had.
 
 use super::driver::ProposalDriver;
-use consensus_core::membership::{VoteRefused, VoteRepairRequest, VoteRepairResponse, VoteTaken};
+use consensus_registry::membership::{VoteRefused, VoteRepairRequest, VoteRepairResponse, VoteTaken};
 use cpi::ids::MemberId;
 use governor::{DefaultKeyedRateLimiter, Quota};
 use node_mesh::{CallError, Codec, Endpoint, MeshHandle};
 use node_registry::transport::RegistryTopic;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::num::NonZeroU32;
 use std::time::Duration;
 

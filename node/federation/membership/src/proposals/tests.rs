@@ -1,10 +1,10 @@
 //! Tests of the proposal driver with a real single-node registry: vote outcomes, gossip validation and persistence.
 
 use super::*;
-use consensus_core::envelope::{Envelope, StatementKind};
-use consensus_core::membership::VoteRefused;
-use consensus_core::registry::{FederationPolicy, Proposal, Response, Standing, Vote};
-use consensus_core::time::Timestamp;
+use consensus_base::envelope::{Envelope, StatementKind};
+use consensus_base::time::Timestamp;
+use consensus_registry::membership::VoteRefused;
+use consensus_registry::{FederationPolicy, Proposal, Response, Standing, Vote};
 use cpi::ids::MemberId;
 use node_identity::Identity;
 use node_mesh::GossipVerdict;

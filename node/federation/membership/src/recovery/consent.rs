@@ -7,8 +7,8 @@
 use crate::proposals::{ProposalDriver, ProposalError};
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_core::registry::{Proposal, Recovery, Standing};
 use consensus_raft::RegistryHandle;
+use consensus_registry::{Proposal, Recovery, Standing};
 use consensus_store::StoreError;
 use cpi::ids::MemberId;
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};

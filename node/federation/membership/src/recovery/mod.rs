@@ -23,10 +23,3 @@ pub use draft::{Draft, finish, is_resent, replaced, set_resent};
 pub use error::RecoveryError;
 pub use found::{RecoveredRegistry, found_new_epoch};
 pub use restore::{Restored, restore};
-
-/// The name of [`RecoveredRegistry`] in release 0.1.0.
-#[deprecated(note = "renamed to `RecoveredRegistry`")]
-pub type FoundAnew = RecoveredRegistry;
-// The name in release 0.1.0. A re-export cannot be marked as deprecated.
-#[doc(hidden)]
-pub use found::found_new_epoch as found_anew;

@@ -3,8 +3,8 @@
 use super::draft::{Draft, finish};
 use super::error::{RecoveryError, io};
 use crate::join::{Membership, RosterSeed};
-use consensus_core::registry::{RegistryReader, Summary};
 use consensus_raft::RESTORED;
+use consensus_registry::{RegistryReader, Summary};
 use consensus_store::{Checkpoint, StateDb};
 use node_config::NodeConfig;
 use node_identity::Identity;

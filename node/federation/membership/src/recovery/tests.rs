@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::join::{Founding, Membership, found};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::resource::RegionPlace;
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The registry as the witness of a region's [pair of nodes](consensus_core::pair).
+//! The registry as the witness of a region's [pair of nodes](consensus_registry::pair).
 //!
 //! Both nodes reach it through other members, over the join protocol and under a throwaway transport key. So neither
 //! needs a running replica, and neither displaces the active node's connections.
@@ -11,9 +11,9 @@ pub use client::{Witness, WitnessError};
 pub use install::{COPY, MOVED};
 pub use serve::WitnessHandler;
 
-use consensus_core::registry::internal::Command;
-use consensus_core::registry::witness::PAIRS_FROM;
 use consensus_raft::RegistryHandle;
+use consensus_registry::internal::Command;
+use consensus_registry::witness::PAIRS_FROM;
 use node_registry::interface::Registry;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -2,12 +2,12 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_core::codec;
-use consensus_core::pair::Record;
-use consensus_core::registry::internal::{Command, Statement};
-use consensus_core::registry::witness::PAIRS_FROM;
-use consensus_core::registry::{Response, Standing};
+use consensus_base::codec;
 use consensus_raft::RegistryHandle;
+use consensus_registry::internal::{Command, Statement};
+use consensus_registry::pair::Record;
+use consensus_registry::witness::PAIRS_FROM;
+use consensus_registry::{Response, Standing};
 use node_mesh::{JoinHandler, JoinPeer};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

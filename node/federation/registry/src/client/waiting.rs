@@ -3,14 +3,14 @@
 
 use super::{LiveRegistry, wall};
 use crate::interface::RegistryError;
-use consensus_core::envelope::Envelope;
-use consensus_core::registry::internal::{Statement, refused_claims};
-use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{Refusal, Response, Settled, Standing};
+use consensus_base::envelope::Envelope;
+use consensus_registry::internal::{Statement, refused_claims};
+use consensus_registry::propose_error::ProposeError;
+use consensus_registry::{Refusal, Response, Settled, Standing};
 use consensus_store::RecordBatch;
 use node_storage::{Table, tables};
 use node_telemetry::background::Ticks;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -226,10 +226,10 @@ mod tests {
     use super::*;
     use crate::interface::Registry as _;
     use crate::testing::SingleNode;
-    use consensus_core::envelope::{Federation, StatementKind};
-    use consensus_core::registry::command::JoinRequest;
-    use consensus_core::registry::{Admission, Command, Proposal, Vote};
-    use consensus_core::time::Timestamp;
+    use consensus_base::envelope::{Federation, StatementKind};
+    use consensus_base::time::Timestamp;
+    use consensus_registry::command::JoinRequest;
+    use consensus_registry::{Admission, Command, Proposal, Vote};
     use cpi::ids::MemberId;
     use cpi::resource::RegionPlace;
     use node_identity::Identity;

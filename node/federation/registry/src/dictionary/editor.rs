@@ -10,9 +10,9 @@ use super::views::change_views;
 use super::{DictionaryService, PublishError, off_thread};
 use crate::interface::Registry;
 use crate::ring_version::{Governor, no_quorum};
-use consensus_core::registry::Response;
-use consensus_core::registry::governance::{Action, Change, DIFFERENCE_BYTES_MAX};
-use consensus_core::registry::motion::REASON_CHARS_MAX;
+use consensus_registry::Response;
+use consensus_registry::governance::{Action, Change, DIFFERENCE_BYTES_MAX};
+use consensus_registry::motion::REASON_CHARS_MAX;
 use cpi::dictionary::Dictionary;
 use cpi::dictionary::difference::Difference;
 use node_api::dictionary_changes::{
@@ -24,7 +24,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Changes the dictionary as this member.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct DictionaryEditor {
     service: DictionaryService,

@@ -5,7 +5,7 @@
 
 use super::views::change_views;
 use crate::interface::Registry;
-use consensus_core::registry::RegistryReader;
+use consensus_registry::RegistryReader;
 use cpi::dictionary::Dictionary;
 use cpi::dictionary::difference::Difference;
 use cpi::ids::MemberId;
@@ -21,7 +21,6 @@ const LISTED_CHANGES_MAX: usize = 50;
 const CACHED_RELEASES_MAX: usize = 1_000;
 
 /// Reads the history of the dictionary. Clones share a cache.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct ReleaseHistory {
     registry: Arc<dyn Registry>,

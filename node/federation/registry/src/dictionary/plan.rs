@@ -2,7 +2,7 @@
 
 use super::plausibility::warnings_of;
 use super::views::subject_of;
-use consensus_core::registry::governance::{DIFFERENCE_BYTES_MAX, ELECTORATE_FROM};
+use consensus_registry::governance::{DIFFERENCE_BYTES_MAX, ELECTORATE_FROM};
 use cpi::dictionary::Dictionary;
 use cpi::dictionary::difference::{Difference, DifferenceError, EntryChange, TableName};
 use jiff::civil::Date;
@@ -73,7 +73,6 @@ impl Plan {
 }
 
 /// What the members should know before they vote on `difference`: the names that it claims, and implausible figures.
-#[doc(hidden)]
 pub fn cautions(difference: &Difference, base: &Dictionary) -> Vec<String> {
     // Each claim is looked up in the whole dictionary.
     let claims = difference.0.iter().take(CAUTIONS_MAX).filter_map(|change| describe_claim(change, base));

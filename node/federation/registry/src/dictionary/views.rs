@@ -6,7 +6,6 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One view for each changed field, with nested fields dotted. An addition has one for each field that it states.
-#[doc(hidden)]
 pub fn change_views(difference: &Difference) -> Vec<ChangeView> {
     let mut views = Vec::new();
     for change in &difference.0 {

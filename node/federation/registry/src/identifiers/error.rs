@@ -1,9 +1,9 @@
 //! Errors of the identifier service.
 
 use crate::interface::RegistryError;
-use consensus_core::registry::Refusal;
-use consensus_core::registry::command::{COMMAND_BYTES_MAX, REGISTRATIONS_MAX};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
+use consensus_registry::Refusal;
+use consensus_registry::command::{COMMAND_BYTES_MAX, REGISTRATIONS_MAX};
 use cpi::filter::FilterError;
 use cpi::identifier::CpiError;
 use cpi::ids::StableKey;

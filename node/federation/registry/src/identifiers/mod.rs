@@ -1,7 +1,6 @@
 //! Resolves, searches and counts identifiers on the local replica. Writes are in `writes`.
 
 mod addresses;
-#[doc(hidden)]
 pub mod derived;
 mod error;
 mod json;
@@ -12,12 +11,12 @@ mod writes;
 use crate::dictionary::DictionaryService;
 use crate::interface::Registry;
 use crate::refused::RefusedClaim;
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::PoolDigest;
-use consensus_core::registry::read::{PAGE_MAX, Page, SCANNED_MAX, normal_prefix};
-use consensus_core::registry::{
+use consensus_registry::read::{PAGE_MAX, Page, SCANNED_MAX, normal_prefix};
+use consensus_registry::{
     IdentifierRecord, IdentifierState, RegistryReader, SearchQuery, StatisticsDimension, Statuses, keys,
 };
-use consensus_core::time::Timestamp;
 use cpi::filter::{Filter, IdentifierSource};
 use cpi::identifier::{Cpi, Relayed};
 use cpi::ids::StableKey;
@@ -86,7 +85,6 @@ fn statuses(pools: &[ReportedPool]) -> Statuses<'_> {
 type DisputeLookup = dyn Fn(&IdentifierRecord) -> Vec<IdentifierDispute> + Send + Sync;
 
 /// A write that a user requests for one of this member's identifiers.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub enum RequestedChange<'a> {
     /// The registration of an identifier whose partition marks it as derived.
@@ -130,7 +128,6 @@ impl IdentifierService {
     }
 
     /// Lets `guard` refuse the writes that users request.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_guard(
         self,
@@ -480,7 +477,7 @@ pub(crate) fn record(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::registry::kv::MemoryKv;
+    use consensus_registry::kv::MemoryKv;
 
     #[test]
     fn pages_of_retired_identifiers_are_full_and_complete() {
@@ -499,7 +496,7 @@ mod tests {
             signer: [0; 32],
             statement: [0; 32],
         };
-        let encode = |record: &IdentifierRecord| consensus_core::codec::encode(3, record).expect("plain fields");
+        let encode = |record: &IdentifierRecord| consensus_base::codec::encode(3, record).expect("plain fields");
         let rows = (0..3000).map(record).map(|record| (keys::identifier(&record.key), encode(&record)));
         let reader = RegistryReader::new(Arc::new(MemoryKv(rows.collect())));
         let mut query = SearchQuery { retired: true, limit: 6, ..SearchQuery::default() };

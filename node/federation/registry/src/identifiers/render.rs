@@ -1,8 +1,8 @@
 //! Converts identifier records and claims to `/v1` views.
 
 use crate::refused::RefusedClaim;
-use consensus_core::registry::pending::PendingView;
-use consensus_core::registry::{IdentifierRecord, IdentifierState, RegistryReader};
+use consensus_registry::pending::PendingView;
+use consensus_registry::{IdentifierRecord, IdentifierState, RegistryReader};
 use node_api::identifiers::{IdentifierView, PendingClaimView, RefusedClaimView};
 use node_api::time::rfc3339;
 

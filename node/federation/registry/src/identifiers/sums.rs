@@ -6,7 +6,7 @@
 
 use super::derived::{CONFIGURED_PREFIX, STORED_PREFIX, is_whole_pool, primary_partition};
 use super::error::IdentifierError;
-use consensus_core::registry::{RegistryReader, StatisticsDimension, Statuses};
+use consensus_registry::{RegistryReader, StatisticsDimension, Statuses};
 use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
 use cpi::identifier::Cpi;

@@ -1,14 +1,14 @@
 //! The driver of the sans-IO pending table: verifies incoming statements and performs the table's actions.
 
 use bytes::Bytes;
-use consensus_core::envelope::Envelope;
-use consensus_core::internal::Shared;
-use consensus_core::registry::internal::Statement;
-use consensus_core::registry::pending::{
+use consensus_base::envelope::Envelope;
+use consensus_base::shared::Shared;
+use consensus_base::time::{Monotonic, Now, Timestamp};
+use consensus_raft::{RegistryHandle, Role};
+use consensus_registry::internal::Statement;
+use consensus_registry::pending::{
     ClaimRefused, PendingAction, PendingLimits, PendingTable, PendingView, RepairItem, StatementId, Taken,
 };
-use consensus_core::time::{Monotonic, Now, Timestamp};
-use consensus_raft::{RegistryHandle, Role};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{MemberId, StableKey};
 use governor::{DefaultDirectRateLimiter, Quota};

@@ -2,11 +2,11 @@
 
 use super::driver::PendingDriver;
 use crate::transport::RegistryTopic;
-use consensus_core::registry::pending::{ClaimRefused, PendingLimits, RepairItem, RepairRequest, RepairResponse};
+use consensus_registry::pending::{ClaimRefused, PendingLimits, RepairItem, RepairRequest, RepairResponse};
 use cpi::ids::MemberId;
 use governor::{DefaultKeyedRateLimiter, Quota};
 use node_mesh::{CallError, Codec, Endpoint};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::num::NonZeroU32;
 use std::time::Duration;
 

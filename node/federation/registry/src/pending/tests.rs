@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::testing::{ENTERPRISE, SingleNode};
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::registry::pending::{RepairItem, RepairRequest, RepairResponse};
-use consensus_core::registry::{Command, Registration};
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
+use consensus_registry::pending::{RepairItem, RepairRequest, RepairResponse};
+use consensus_registry::{Command, Registration};
 use cpi::identifier::Cpi;
 use cpi::ids::MemberId;
 use node_identity::Identity;

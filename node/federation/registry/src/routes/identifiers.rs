@@ -14,7 +14,7 @@ use node_http::fresh::{Fresh, etag, expected_revision, reach};
 use node_http::idempotency::{Answer, key_of};
 use node_http::ports::{IdentifierPort, Search, Written};
 use node_http::state::AppState;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::Arc;

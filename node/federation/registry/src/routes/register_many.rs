@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use consensus_core::registry::command::REGISTRATIONS_MAX;
+use consensus_registry::command::REGISTRATIONS_MAX;
 use node_api::identifiers::requests::{IdentifierTexts, RegisterResult, RegisterResults};
 use node_api::problem::{ApiError, FieldError};
 use node_http::extract::Json;

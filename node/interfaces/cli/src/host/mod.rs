@@ -8,7 +8,7 @@ use crate::output::{Column, Format, Kind, column, wide};
 use crate::{Context, ListArgs};
 use clap::{Args, Subcommand};
 use node_api::hosts::{ExcludeHost, HostPart, HostView, ReturnHost};
-use node_commands::internal::EmptyBody;
+use node_commands::client::EmptyBody;
 use serde_json::{Value, json};
 
 const COLUMNS: &[Column] = &[

@@ -3,8 +3,7 @@
 use crate::exit::{CliError, Exit};
 use adapter_builtin::local::{ChipsFile, Destination, LocalBackend};
 use adapter_contract::contract::{Adapter, AdapterError};
-use adapter_host::WORKER_POOL;
-use adapter_host::internal::WorkerSettings;
+use adapter_host::{WORKER_POOL, WorkerSettings};
 use adapter_protocol::plugin::Backend;
 use anyhow::Context as _;
 use clap::Args;

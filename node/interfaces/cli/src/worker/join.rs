@@ -9,7 +9,7 @@ use adapter_host::enrolment::{EnrolError, WorkerToken, enrol_with_proxy};
 use anyhow::Context as _;
 use clap::Args;
 use node_commands::installed::ProxyEnvironment;
-use node_commands::internal::worker::{hardware, systemd};
+use node_commands::worker::{hardware, systemd};
 use node_import::values;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

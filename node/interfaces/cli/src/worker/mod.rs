@@ -6,17 +6,18 @@ mod daemon;
 mod join;
 
 pub(crate) use daemon::runs_dir;
-pub use node_commands::internal::worker::ManageCommand;
+pub use node_commands::worker::ManageCommand;
 
 use crate::exit::{CliError, Exit};
 use crate::{Context, block_on};
 use clap::{ArgGroup, Subcommand};
 use node_api::hosts::DrainRequest;
-use node_commands::internal::worker::{change, manage, readmit};
+use node_commands::worker::manage;
+use node_commands::worker::network::change;
+use node_commands::worker::readmit::readmit;
 
 /// All `worker` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum WorkerVerb {
     /// The other verbs.
     #[command(flatten)]
@@ -37,7 +38,6 @@ pub enum WorkerVerb {
         address: Option<String>,
     },
     /// Lets a refused copy of an offline worker's folder, such as one from a backup, replace the original.
-    #[doc(hidden)]
     #[command(after_help = "Example:\n  causeway worker readmit gpu-07")]
     Readmit {
         /// The worker.

@@ -22,13 +22,11 @@ const INVITATIONS: Collection = Collection { path: "/v1/project-invitations", co
 
 /// All `project` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum ProjectVerb {
     #[command(flatten)]
     Other(ProjectCommand),
     /// Prints a link that adds one colleague to a project.
     #[command(after_help = "Example:\n  causeway project invite vision --note 'Li Wei'")]
-    #[non_exhaustive]
     Invite {
         /// The project.
         #[arg(value_parser = name)]
@@ -44,7 +42,6 @@ pub enum ProjectVerb {
         note: Option<String>,
     },
     /// Lists the unused invitations.
-    #[non_exhaustive]
     Invitations {
         /// Only those to this project.
         name: Option<String>,
@@ -52,7 +49,6 @@ pub enum ProjectVerb {
         list: ListArgs,
     },
     /// Revokes an invitation.
-    #[non_exhaustive]
     Uninvite {
         /// Its id.
         #[arg(value_parser = name)]

@@ -27,7 +27,6 @@ const COLUMNS: &[Column] = &[
 
 /// All `receipt` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum ReceiptVerb {
     /// The verbs on receipts themselves.
     #[command(flatten)]

@@ -48,7 +48,6 @@ impl Holder {
 
 /// The `balance` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum BalanceCommand {
     /// Lists the balances of buyers and projects here, and this region's at its sellers.
     List {

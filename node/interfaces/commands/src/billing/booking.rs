@@ -79,7 +79,6 @@ pub struct Wanted {
 
 /// The `booking` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum BookingCommand {
     /// Shows when and at what price each region would sell such servers.
     #[command(after_help = "Example:\n  causeway booking offers --gpus H800:64 --from 2027-03-01 --for 14d")]

@@ -30,7 +30,6 @@ const COLUMNS: &[Column] = &[
 
 /// The `credit-note` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum CreditNoteCommand {
     /// Lists the credits that buyers have asked for and that providers have given.
     #[command(after_help = "Example:\n  causeway credit-note list --state requested")]

@@ -4,7 +4,7 @@ use super::{measure, print_readable_page, with_decimals};
 use crate::output::{Column, Kind, column, wide};
 use crate::{CliError, Client, Context, Exit, Format, ListArgs, Output, Reply, encode, read_text};
 use clap::Subcommand;
-use consensus_billing::internal::is_cancellation_fee;
+use consensus_billing::is_cancellation_fee;
 use consensus_billing::money::{decimal, parse_micro};
 use cpi::ids::TaskId;
 use data_encoding::HEXLOWER;

@@ -29,7 +29,6 @@ const PAYOUTS: &[Column] = &[
 
 /// All `partner` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum PartnerVerb {
     /// The verbs on partners themselves.
     #[command(flatten)]

@@ -59,7 +59,6 @@ impl Filter {
 
 /// The `voucher` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum VoucherCommand {
     /// Grants a voucher to a buyer region or a project. It pays for later usage before money does.
     #[command(

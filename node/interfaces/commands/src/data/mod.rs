@@ -56,7 +56,6 @@ const DETAILS: &[Column] = &[
 
 /// The `data` subcommands.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum DataCommand {
     /// Uploads a folder or a file as the next version of a dataset. Only what the node lacks is sent.
     #[command(after_help = "Examples:\n  causeway data put corpus ./corpus\n  \
@@ -64,7 +63,6 @@ pub enum DataCommand {
     Put(PutArgs),
     /// Downloads a version of a dataset, and removes what an earlier download left of another.
     #[command(after_help = "Example:\n  causeway data get corpus@3 ./corpus")]
-    #[non_exhaustive]
     Get {
         /// NAME or NAME@VERSION.
         dataset: DatasetRef,
@@ -74,13 +72,11 @@ pub enum DataCommand {
         #[arg(long, requires = "folder")]
         delete: bool,
         /// Only show what it would cost.
-        #[doc(hidden)]
         #[arg(long)]
         dry_run: bool,
     },
     /// Lists the project's datasets, or the versions of one.
     #[command(after_help = "Examples:\n  causeway data list\n  causeway data list corpus")]
-    #[non_exhaustive]
     List {
         /// List the versions of this dataset.
         name: Option<DatasetRef>,
@@ -89,14 +85,12 @@ pub enum DataCommand {
     },
     /// Shows a version, and the regions that store or cache it.
     #[command(after_help = "Example:\n  causeway data show corpus@3")]
-    #[non_exhaustive]
     Show {
         /// NAME or NAME@VERSION.
         dataset: DatasetRef,
     },
     /// Stores a copy in another region, as a backup or ahead of the tasks. It stays, and is charged, until it is deleted.
     #[command(after_help = "Example:\n  causeway data copy corpus --to dalian")]
-    #[non_exhaustive]
     Copy {
         /// NAME or NAME@VERSION.
         dataset: DatasetRef,
@@ -107,7 +101,6 @@ pub enum DataCommand {
         #[arg(short, long)]
         detach: bool,
         /// Only show what it would cost.
-        #[doc(hidden)]
         #[arg(long, conflicts_with = "detach")]
         dry_run: bool,
     },

@@ -15,7 +15,6 @@ pub(crate) use exec::capture;
 
 /// A top-level command that enters a run.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum EnterCommand {
     /// Runs a command, or a shell, inside a running task, and exits with its exit code.
     Exec(exec::ExecArgs),

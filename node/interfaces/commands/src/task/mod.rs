@@ -13,7 +13,6 @@ pub(crate) mod failover;
 pub(crate) mod files;
 pub(crate) mod follow;
 mod git;
-#[doc(hidden)] // for the fuzz targets
 pub mod import;
 mod inherit;
 pub(crate) mod logs;

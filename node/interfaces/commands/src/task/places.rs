@@ -5,7 +5,7 @@ use crate::exit::CliError;
 use crate::output::{Column, Format, Kind, Output, column, items, print, wide};
 use crate::{Context, ListArgs, Reply, read_text};
 use anyhow::{Context as _, anyhow, ensure};
-use consensus_core::envelope::{Envelope, StatementKind};
+use consensus_base::envelope::{Envelope, StatementKind};
 use cpi::ids::{ContentDigest, TaskId};
 use data_encoding::{BASE64, HEXLOWER};
 use node_api::identifiers::RegistryStatusView;
@@ -158,7 +158,7 @@ impl RecordVerifier {
 mod tests {
     use super::*;
     use crate::tests::{complete, reply};
-    use consensus_core::envelope::Federation;
+    use consensus_base::envelope::Federation;
     use ed25519_dalek::SigningKey;
 
     #[test]

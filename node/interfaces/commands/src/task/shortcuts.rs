@@ -8,16 +8,13 @@ use clap::Subcommand;
 
 /// A top-level name of a [`TaskCommand`].
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum Shortcut {
     /// Lists tasks with their time, cost and metrics: short for `task list`.
     #[command(
         after_help = "Examples:\n  causeway ps sweep --sort loss\n  causeway ps --sort -cost --columns name,lr,loss,cost"
     )]
-    #[non_exhaustive]
     Ps {
         /// Only the runs of this task, array, service, workspace or machine, with their total time and cost.
-        #[doc(hidden)]
         #[arg(value_name = "NAME", conflicts_with_all = ["name", "array", "service"])]
         of: Option<String>,
         /// Only tasks in one of these comma-separated states, or `open` or `ended`.
@@ -35,14 +32,12 @@ pub enum Shortcut {
         /// The elements of this array, which are otherwise left out.
         #[arg(long, value_name = "ID")]
         array: Option<String>,
-        #[doc(hidden)]
         #[command(flatten)]
         compare: CompareArgs,
         #[command(flatten)]
         list: ListArgs,
     },
     /// Prints the output of a task or a service.
-    #[non_exhaustive]
     Logs {
         /// The task's id, short id or name, or the name of a service or a workspace.
         id: String,
@@ -50,7 +45,6 @@ pub enum Shortcut {
         options: logs::LogOptions,
     },
     /// Shows a task's status: short for `task status`.
-    #[non_exhaustive]
     Status {
         /// The task's id, short id or name.
         id: String,
@@ -60,13 +54,11 @@ pub enum Shortcut {
     },
     /// Stops a task, service, workspace or machine. It deletes no data.
     #[command(after_help = "Examples:\n  causeway cancel train\n  causeway cancel --all --wait")]
-    #[non_exhaustive]
     Cancel {
         /// The task's id, short id or name, or the name of a service, a workspace or a machine.
         #[arg(required_unless_present = "all", default_value = "", hide_default_value = true)]
         id: String,
         /// Stop all your own tasks, services, workspaces and machines, in the selected project or else in all.
-        #[doc(hidden)]
         #[arg(long, conflicts_with = "id")]
         all: bool,
         /// Wait for the task to end.

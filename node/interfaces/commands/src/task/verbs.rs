@@ -12,7 +12,6 @@ use clap::{ArgMatches, Args as _, Command, FromArgMatches, Subcommand};
 
 /// The `task` subcommands.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum TaskVerb {
     /// `task retry`.
     Retry(RetryArgs),
@@ -21,10 +20,8 @@ pub enum TaskVerb {
     /// `task top`.
     Top(TopArgs),
     /// `task list`.
-    #[doc(hidden)]
     List(TableArgs),
     /// `task raise`.
-    #[doc(hidden)]
     Raise(RaiseArgs),
     /// The other verbs.
     Other(TaskCommand),

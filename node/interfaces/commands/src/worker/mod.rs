@@ -1,8 +1,8 @@
 //! The `worker` verbs that call the node, and the steps of `worker join` that need no sandbox.
 
 pub mod hardware;
-pub(crate) mod network;
-pub(crate) mod readmit;
+pub mod network;
+pub mod readmit;
 pub mod systemd;
 
 use crate::client::{EmptyBody, encode};

@@ -13,8 +13,8 @@ mod tests;
 
 use crate::inbox::now;
 use crate::rows::{quoted, unstored};
+use consensus_base::time::Timestamp;
 use consensus_billing::DAY_MS;
-use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::reason::{Reason, ReasonCode};
 use node_alerts::{Alerts, NewAlert};

@@ -9,11 +9,9 @@ use super::delivery::NOTICE_MS;
 use super::selling::{CHANGE, Request, Response};
 use crate::inbox::now;
 use crate::service::internal;
-use consensus_billing::SignedPurchase;
-use consensus_billing::internal::{BOOKING_SKEW_MS, signed_until};
-use consensus_core::internal::Cancellation;
-use consensus_core::negotiation::{Booking, price_of};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
+use consensus_billing::{BOOKING_SKEW_MS, SignedPurchase, signed_until};
+use consensus_core::negotiation::{Booking, Cancellation, price_of};
 use node_api::problem::ApiError;
 use node_mesh::{CallError, Endpoint};
 
@@ -110,8 +108,7 @@ golden::calls!(DATED_CHANGE);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::internal::CancellationTerms;
-    use consensus_core::negotiation::BookingOrder;
+    use consensus_core::negotiation::{BookingOrder, CancellationTerms};
     use cpi::ids::{MemberId, TaskId};
     use serde_json::json;
 

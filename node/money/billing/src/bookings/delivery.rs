@@ -5,9 +5,9 @@ use super::buying::Bought;
 use super::selling::{Request, SOLD, current};
 use crate::inbox::now;
 use crate::rows::unstored;
+use consensus_base::time::Timestamp;
 use consensus_billing::money::Currency;
 use consensus_core::negotiation::Booking;
-use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use node_alerts::{Alerts, Fault, NewAlert};
 use node_api::problem::ApiError;
@@ -79,7 +79,6 @@ struct DeliveryWatch {
 
 impl Bookings {
     /// Reports bookings that have lacked servers for `delay`, or that others have ended, until `stop` is cancelled.
-    #[doc(hidden)]
     pub fn watch_delivery(&self, plugins: Arc<Plugins>, alerts: Alerts, delay: Duration, stop: &CancellationToken) {
         self.mesh.serve(CHANGED, self.clone(), |this, provider, id| async move {
             let is_known = this.bought.lock().await.get(&id).is_some_and(|row| row.provider == provider);

@@ -6,12 +6,12 @@ use super::selling::current;
 use crate::inbox::now;
 use crate::rows::detached;
 use async_trait::async_trait;
+use consensus_base::time::Now;
 use consensus_core::negotiation::{Booking, Negotiator};
-use consensus_core::time::Now;
 use cpi::ids::MemberId;
 use node_api::access::Owner;
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Dependant, Effect, Id, Kind, Object, Source, unreadable};
+use node_dependencies::{Dependant, Effect, Id, Kind, Object, Source, unreadable};
 use std::collections::BTreeMap;
 
 fn declare_servers(object: &mut Object, sale: &Booking, machine: &Negotiator, now: Now) {

@@ -56,8 +56,8 @@ impl Deposit {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use consensus_base::time::Timestamp;
     use consensus_core::negotiation::BookingOrder;
-    use consensus_core::time::Timestamp;
     use cpi::ids::{MemberId, TaskId};
 
     #[test]

@@ -3,9 +3,9 @@
 use super::buying::Bought;
 use super::{Bookings, Rows};
 use crate::inbox::now;
+use consensus_base::time::Timestamp;
 use consensus_billing::commitment::Commitment;
 use consensus_core::negotiation::{Booking, BookingOrder};
-use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::reason::Reason;
 use node_api::access::Owner;

@@ -3,9 +3,8 @@
 use super::Bookings;
 use super::buying::Bought;
 use crate::inbox::now;
-use consensus_core::internal::Cancellation;
-use consensus_core::negotiation::{Booking, price_of};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
+use consensus_core::negotiation::{Booking, Cancellation, price_of};
 use data_encoding::BASE64;
 use node_api::booking_terms::{BookingParty, CancellationView};
 use node_api::bookings::{BookingOfferView, BookingState, BookingView};

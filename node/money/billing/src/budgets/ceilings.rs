@@ -8,13 +8,13 @@ use super::snapshot::{Snapshot, TaskTerms};
 use super::{Budgets, StoredBudgets};
 use crate::inbox::now;
 use crate::service::{Accounts, internal};
+use consensus_base::time::Timestamp;
 use consensus_billing::estimate::{Activity, RunCost};
 use consensus_billing::run::Run;
 use consensus_core::admission::{Admission, TaskOwner};
 use consensus_core::negotiation::ceiling::{
     Ceiling, CeilingChange, OpenSpending, RunOutlook, Shortfall, TaskSpending, Verdict,
 };
-use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::run::RunId;
 use node_alerts::{Fault, TASKS_MAX};

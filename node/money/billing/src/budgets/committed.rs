@@ -9,6 +9,7 @@ use super::{Budgets, StoredBudgets};
 use crate::bookings::committed::Booked;
 use crate::inbox::Decision;
 use crate::store::NodeStore;
+use consensus_base::time::Timestamp;
 use consensus_billing::allocation::Subject;
 use consensus_billing::commitment::{Commitment, Obligation};
 use consensus_billing::money::Currency;
@@ -18,7 +19,6 @@ use consensus_billing::rental::is_rental;
 use consensus_billing::spending::Spending;
 use consensus_billing::store::ReadError;
 use consensus_billing::{Billing, SettleError};
-use consensus_core::time::Timestamp;
 use node_api::problem::ApiError;
 use std::collections::BTreeMap;
 

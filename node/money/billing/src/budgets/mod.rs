@@ -14,13 +14,13 @@ use crate::bookings::committed::BookedCache;
 use crate::rows;
 use crate::service::{Accounts, internal};
 use crate::store::failed;
+use consensus_base::time::Timestamp;
 use consensus_billing::budget::Budget;
 use consensus_billing::estimate::{Estimates, Tally};
 use consensus_billing::prepaid::Holder;
 use consensus_billing::spending::Spending;
 use consensus_billing::store::ReadError;
 use consensus_core::negotiation::{self, Allowance, Funds};
-use consensus_core::time::Timestamp;
 use consensus_store::Records;
 use cpi::ids::TaskId;
 use cpi::run::RunId;
@@ -220,7 +220,6 @@ impl Budgets {
     }
 
     /// Lets the features spend through this service, for as long as the result lives.
-    #[doc(hidden)]
     pub fn open_gate(&self) -> Arc<dyn SpendingGate> {
         let gate: Arc<dyn SpendingGate> = Arc::new(self.clone());
         self.negotiation.spend_through(&gate);
@@ -229,7 +228,6 @@ impl Budgets {
 
     /// Those who had spent all of a hard budget or of a prepaid balance at the last check, with its currency. Money
     /// that is only committed does not count.
-    #[doc(hidden)]
     pub async fn exhausted(&self) -> BTreeSet<(Holder, String)> {
         self.stored.lock().await.exhausted.clone()
     }

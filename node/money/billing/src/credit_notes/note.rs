@@ -1,9 +1,9 @@
 //! A credit note's row, its id and its tables.
 
 use crate::service::internal;
+use consensus_base::time::Timestamp;
 use consensus_billing::incident::Incident;
 use consensus_billing::money::Money;
-use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::run::RunId;

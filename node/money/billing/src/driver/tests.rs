@@ -1,13 +1,13 @@
 //! The drivers of a buyer and a provider on paused time, with real records and signed messages.
 
 use crate::inbox::{Decision, Input, now};
-use crate::{Accounts, internal, store_extended_leases};
+use crate::{Accounts, store_extended_leases, testing};
+use consensus_base::time::Timestamp;
 use consensus_billing::Observation;
 use consensus_billing::observation::{Ending, Outcome, TaskProgress};
 use consensus_billing::rental::{Rental, RentalPeriod};
 use consensus_billing::store::{self, Store as _};
 use consensus_core::negotiation::TaskState;
-use consensus_core::time::Timestamp;
 use cpi::resource::Quantity;
 use cpi::task::{Format, parse_task};
 use node_tasks::observer::RunObserver as _;
@@ -25,8 +25,8 @@ struct Region {
 impl Region {
     fn start(node: Node) -> Self {
         let accounts =
-            internal::spawn(node.identity(), &node.negotiation, &node.network.members, &node.mesh, &node.stop);
-        node.network.receive_frames(node.mesh.me(), internal::frame_receiver(&accounts));
+            testing::spawn(node.identity(), &node.negotiation, &node.network.members, &node.mesh, &node.stop);
+        node.network.receive_frames(node.mesh.me(), testing::frame_receiver(&accounts));
         Self { node, accounts }
     }
 

@@ -232,11 +232,11 @@ fn item(group: &Group, price: Option<i128>, sum: &Sum) -> InvoiceItem {
 pub(super) mod tests {
     use super::super::parts::ChargeFacts;
     use super::*;
+    use consensus_base::time::Timestamp;
     use consensus_billing::measure::{Basis, Figures, METHOD};
     use consensus_billing::money::Money;
     use consensus_billing::rating::{Terms, Usage};
     use consensus_billing::receipt::Kind;
-    use consensus_core::time::Timestamp;
     use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
     use cpi::resource::{ComputeClass, Quantity};
     use cpi::run::RunId;

@@ -2,9 +2,9 @@
 
 use super::Settlements;
 use crate::inbox::now;
+use consensus_base::time::Timestamp;
 use consensus_billing::money::decimal;
 use consensus_billing::run::Side;
-use consensus_core::time::Timestamp;
 use consensus_credit::{Citation, Evidence, Kind, Subject};
 use node_api::billing::invoice::InvoiceState;
 use node_api::problem::ApiError;

@@ -24,7 +24,7 @@ use node_api::billing::statement::StatementId;
 use node_api::problem::ApiError;
 use node_config::NodeConfig;
 use node_mesh::MeshHandle;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 
 /// The service behind the settlement routes, and the handler of the mesh's billing class. Its queries block.
 #[derive(Clone)]

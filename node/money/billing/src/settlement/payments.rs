@@ -3,14 +3,13 @@
 use super::Settlements;
 use crate::inbox::{Decision, now};
 use crate::service::{internal, money};
+use consensus_base::time::Timestamp;
 use consensus_billing::payment::{Payment, PaymentKey, PaymentState, SignedPayment};
 use consensus_billing::store;
-use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use node_api::billing::payment::{NewPayment, PaymentClaim, PaymentDirection, PaymentStatus, PaymentView};
 use node_api::problem::{ApiError, FieldError};
-use node_api::time::internal::timestamp;
-use node_api::time::rfc3339;
+use node_api::time::{rfc3339, timestamp};
 use std::collections::BTreeSet;
 
 fn invalid(field: &str, message: String) -> ApiError {

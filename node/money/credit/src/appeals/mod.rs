@@ -10,7 +10,7 @@ pub(crate) use signed::SignedAppeal;
 use crate::peers::Request;
 use crate::store::{Draft, is_adverse};
 use crate::{Credit, conflict};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use consensus_credit::Subject;
 use cpi::ids::MemberId;
 use node_api::access::Permission;

@@ -2,8 +2,8 @@
 
 use super::{Probe, script};
 use crate::{Credit, conflict, internal, now};
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{ClassDigest, ClassPrice, Pin};
-use consensus_core::time::Timestamp;
 use consensus_credit::Subject;
 use consensus_credit::formula::DAY_MS;
 use consensus_credit::probe::Schedule;

@@ -9,7 +9,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, MemberId};
 use node_mesh::MeshHandle;
 use node_storage::{Table, tables};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 

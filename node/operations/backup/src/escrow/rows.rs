@@ -7,7 +7,7 @@ use super::EscrowError;
 use adapter_contract::vault::replace_file;
 use consensus_store::{RecordBatch, Records, StoreError, Table as TableId};
 use cpi::ids::ContentDigest;
-use node_storage::internal::layout::{ESCROWED, ESCROWED_FILES};
+use node_storage::layout::{ESCROWED, ESCROWED_FILES};
 use node_storage::{Table, tables};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;

@@ -16,7 +16,7 @@ pub(crate) use peers::{Report, Sample};
 use crate::stored::{Departure, Stored};
 use cpi::ids::MemberId;
 use node_api::clock::ClockState;
-use node_api::time::internal::{Anchor, FOLLOWED_MS};
+use node_api::time::{Anchor, FOLLOWED_MS};
 use peers::Peers;
 use std::collections::BTreeMap;
 

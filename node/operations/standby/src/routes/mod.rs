@@ -11,7 +11,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use consensus_core::pair::Mode;
+use consensus_registry::pair::Mode;
 use node_api::access::Permission;
 use node_api::failover::{ADDRESSES_HEADER, STANDBY_HEADER};
 use node_api::problem::{ApiError, Code};

@@ -9,7 +9,6 @@
 
 mod changes;
 mod files;
-#[doc(hidden)] // for the fuzz targets
 pub mod fuzzing;
 pub(crate) mod receive;
 pub(crate) mod send;

@@ -6,7 +6,7 @@ use crate::link::{Link, invalid};
 use adapter_contract::vault::replace_file;
 use adapter_files::space::Ledger;
 use consensus_store::{RecordBatch, Records};
-use node_api::time::internal::system_time;
+use node_api::time::system_time;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;

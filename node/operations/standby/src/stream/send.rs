@@ -5,7 +5,7 @@ use super::{Begin, Request, TIMEOUT};
 use crate::gate::Gate;
 use crate::layout::Layout;
 use crate::link::Link;
-use consensus_core::pair::{Input, Mode};
+use consensus_registry::pair::{Input, Mode};
 use consensus_store::Records;
 use std::io;
 use std::time::{Duration, Instant};

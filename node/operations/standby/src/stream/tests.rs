@@ -4,7 +4,7 @@ use super::send::Report;
 use super::{Begin, receive, send};
 use crate::gate::Gate;
 use crate::layout::Layout;
-use consensus_core::pair::{Input, Mode};
+use consensus_registry::pair::{Input, Mode};
 use consensus_store::{RecordBatch, Records, Table};
 use std::collections::BTreeMap;
 use std::io::Write as _;

@@ -6,7 +6,7 @@ use crate::upkeep::ORDERS_AT_ONCE;
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, TaskId};
 use node_api::datasets::DatasetCacheSettings;
-use node_api::time::internal::system_time;
+use node_api::time::system_time;
 use node_artifacts::Retention;
 use node_testkit::{DAY, HOME, HOST, HOUR, MINUTE, PROJECT, SECOND, THIRD, run_for, skip};
 

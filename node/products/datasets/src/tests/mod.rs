@@ -18,7 +18,7 @@ use cpi::dictionary::Dictionary;
 use cpi::ids::MemberId;
 use node_api::datasets::DatasetView;
 use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, ByteStream, StreamOpener};
-use node_billing::internal as billing;
+use node_billing::testing as billing;
 use node_mesh::MeshHandle;
 use node_runs::RunTable;
 use node_runs::cache::RegionCache;

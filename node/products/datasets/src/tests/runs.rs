@@ -10,7 +10,7 @@ use cpi::task::{Format, TaskDocument, parse_task};
 use node_api::backups::RESTORED_PROJECT;
 use node_runs::channel::RunLease;
 use node_runs::shared::{Delivery, FolderSource as _, StagingRun};
-use node_storage::internal::restore::Restore;
+use node_storage::restore::Restore;
 use node_tasks::service::datasets::DatasetCatalogue as _;
 use node_telemetry::trace::TraceId;
 use node_testkit::{DAY, HOME, HOST, HOUR, MINUTE, POOL, PROJECT, RUN, SECOND, agreed_receipts, run_for, skip};

@@ -20,7 +20,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use node_api::access::CSRF_HEADER;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use adapter_contract::sync::lock;
 use cpi::ids::TaskId;
 use futures::future::join_all;
 use hashlink::LruCache;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,9 +1,9 @@
 //! One replica, as its service routes to it.
 
 use crate::health::{Health, SILENCE};
-use crate::internal::ReplicaRoute;
 use crate::link::Link;
 use crate::router::{Estimate, Prompt};
+use crate::table::ReplicaRoute;
 use cpi::ids::TaskId;
 use std::sync::Arc;
 use std::time::Instant;

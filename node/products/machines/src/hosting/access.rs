@@ -11,7 +11,7 @@ use adapter_contract::resources::ResourceTag;
 use cpi::ids::{MemberId, TaskId};
 use ipnet::IpNet;
 use node_api::machines::MachineState;
-use node_streams::internal::MachinePort;
+use node_streams::MachinePort;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};

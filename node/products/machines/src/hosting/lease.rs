@@ -4,8 +4,8 @@
 
 use super::{Hosted, Hosting};
 use crate::protocol::{Action, Charging};
+use consensus_base::time::Timestamp;
 use consensus_billing::prepaid::Holder;
-use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use node_alerts::Fault;

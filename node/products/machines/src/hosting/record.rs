@@ -3,9 +3,9 @@
 use crate::protocol::{Action, Charging, Place, Price, Report, Status};
 use crate::rent::{Rate, Rent};
 use crate::store::Recent;
+use consensus_base::time::Timestamp;
 use consensus_core::admission::{Guest, Pseudonym};
 use consensus_core::operation::{Observation, ObservedState};
-use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;

@@ -9,7 +9,7 @@ use node_api::access::Owner;
 use node_api::backups::RESTORED_PROJECT;
 use node_api::machines::MachineState;
 use node_mesh::CallError;
-use node_storage::internal::restore;
+use node_storage::restore;
 use node_telemetry::background::{self, Ticks};
 use std::collections::BTreeSet;
 use std::time::Duration;

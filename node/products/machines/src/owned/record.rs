@@ -3,8 +3,8 @@
 use crate::protocol::{Action, Change, Charging, Order, Report, Status, new_id};
 use crate::rent::{Bounds, Rent};
 use crate::store::Recent;
+use consensus_base::time::Timestamp;
 use consensus_core::admission::Pseudonym;
-use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::resource::Quantity;

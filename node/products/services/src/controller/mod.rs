@@ -18,7 +18,7 @@ pub(crate) use state::{Notice, Replica, Stage, State, Version};
 
 use cpi::ids::TaskId;
 use node_api::services::{ReplicaState, ServiceSpec, ServiceState};
-use node_gateway::internal::Verdict;
+use node_gateway::table::Verdict;
 use scaling::Scaler;
 use state::Failure;
 use std::collections::BTreeMap;

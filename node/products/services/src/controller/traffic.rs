@@ -3,7 +3,7 @@
 use super::reconcile::FAILURES_MAX;
 use super::{Controller, Health};
 use node_api::services::ReplicaState::Unready;
-use node_gateway::internal::Verdict;
+use node_gateway::table::Verdict;
 
 impl Controller {
     pub fn judged(&mut self, now: u64, number: u32, verdict: Verdict) {

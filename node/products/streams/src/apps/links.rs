@@ -4,7 +4,7 @@ use super::Site;
 use adapter_contract::sync::lock;
 use cpi::ids::TaskId;
 use futures::future::BoxFuture;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -13,7 +13,7 @@ use futures::future::Either;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use node_http::state::AppState;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 use tower::{Service as _, service_fn};

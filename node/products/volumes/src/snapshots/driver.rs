@@ -16,7 +16,7 @@ use node_api::volume_snapshots::SnapshotOrder;
 use node_api::volumes::VolumeState;
 use node_mesh::CallError;
 use node_storage::gate::{self, Action};
-use node_storage::internal::restore;
+use node_storage::restore;
 use node_tasks::service::volume_moves::{RESTORE_KEY_PREFIX, SNAPSHOT_KEY_PREFIX};
 use node_telemetry::background;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_alerts::{Alerts, NewAlert};
 use node_api::problem::{ApiError, Code};
 use node_api::volume_snapshots::VolumeMove;
-use node_dependencies::internal::{Id, Kind};
+use node_dependencies::{Id, Kind};
 use node_mesh::Endpoint;
 use node_tasks::places::Policy;
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use node_alerts::NewAlert;
 use node_api::problem::ApiError;
 use node_api::time::now_ms;
 use node_api::volume_snapshots::VolumeActivity;
-use node_storage::internal::restore;
+use node_storage::restore;
 use serde::{Deserialize, Serialize};
 
 /// A retry is given up after it has been refused in this many rounds, which take ten minutes.

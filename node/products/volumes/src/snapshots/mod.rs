@@ -1,4 +1,4 @@
-//! Snapshots of volumes, on request and on a schedule, and moves by means of them. This is no API.
+//! Snapshots of volumes, on request and on a schedule, and moves by means of them.
 //!
 //! A snapshot is a version of the dataset `volume.NAME`, so it is pinned, copied, repaired and charged like any other.
 //! The volume's region streams it from the backend (`export`). If the backend cannot do that, a task writes it.
@@ -20,8 +20,8 @@ pub use routes::router;
 
 use crate::{Turns, Volumes, failed};
 use async_trait::async_trait;
+use consensus_base::time::Timestamp;
 use consensus_core::admission::TaskKind;
-use consensus_core::time::Timestamp;
 use consensus_store::Records;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::Reason;

@@ -17,7 +17,7 @@ use adapter_files::chunks::{CHUNKED_BYTES_MIN, ChunkList};
 use adapter_files::store::{FolderManifest, MANIFEST_BYTES_MAX};
 use consensus_core::capability::FOLDER_MANIFESTS;
 use cpi::ids::{ContentDigest, MemberId};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};

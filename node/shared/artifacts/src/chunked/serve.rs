@@ -12,7 +12,7 @@ use futures::StreamExt as _;
 use futures::stream::{BoxStream, FuturesOrdered};
 use node_storage::encrypted::cipher::PIECE_BYTES;
 use node_storage::encrypted::content::Source;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;

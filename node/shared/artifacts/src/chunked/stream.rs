@@ -11,7 +11,7 @@ use adapter_contract::sync::lock;
 use adapter_files::chunks::Chunk;
 use adapter_files::store::OBJECT_OVERHEAD_BYTES;
 use cpi::ids::{ContentDigest, MemberId};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -17,7 +17,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use node_api::artifacts::{ChunkRange, UploadView};
 use node_api::problem::{ApiError, Code};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

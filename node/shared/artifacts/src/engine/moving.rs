@@ -3,7 +3,7 @@
 
 use super::ownership::RECORD_NAME;
 use super::{Destination, Engine, Progress, Stage, Store};
-use crate::internal::ObjectStore as _;
+use crate::ObjectStore as _;
 use crate::objects::{DELETION_BATCH, THREADS, if_found, remove_file};
 use crate::upkeep::Proceed;
 use adapter_contract::sync::lock;

@@ -1,7 +1,7 @@
 //! Probes the stores, and reports what was found.
 
 use super::{Engine, STORES_FILE, read_marker};
-use crate::internal::ObjectStore as _;
+use crate::ObjectStore as _;
 use adapter_contract::sync::lock;
 use adapter_files::engine::{Backend, MARKER};
 use node_api::storage::{EarlierStoreState, EngineView};

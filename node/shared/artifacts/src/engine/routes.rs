@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use node_api::problem::{ApiError, Code};
 use node_api::storage::EmptyingPlan;
 use node_http::extract::{Json, Query, Service};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::Deserialize;
 use std::sync::Arc;
 use utoipa::IntoParams;

@@ -13,7 +13,7 @@ use crate::progress::{FileProgress, Progress};
 use crate::protocol::{Answer, Check, DeletionNotice, Transfer, TransferAck};
 use crate::store::ArtifactStore;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::pin::pin;
@@ -171,7 +171,6 @@ impl ArtifactFetcher {
     }
 
     /// The member whose store this is.
-    #[doc(hidden)]
     pub fn member(&self) -> MemberId {
         self.me
     }

@@ -28,20 +28,17 @@ pub trait StreamOpener: Send + Sync {
     }
 
     /// Opens the only stream of a transfer, with a connection of its own if `_direct` is set and there is a way.
-    #[doc(hidden)]
     async fn open_transfer(&self, to: MemberId, header: Bytes, _direct: bool) -> io::Result<Box<dyn ByteStream>> {
         self.open_stream(to, header).await
     }
 
     /// Opens a stream only if it gets a connection of its own, so that it takes nothing from other transfers.
-    #[doc(hidden)]
     async fn open_direct(&self, _to: MemberId, _header: Bytes, _direct: bool) -> Option<Box<dyn ByteStream>> {
         None
     }
 
     /// Whether a stream that `_member` closes without a response means that its release lacks `_capability`. A node
     /// that is starting or stopping closes streams too.
-    #[doc(hidden)]
     fn may_lack(&self, _member: MemberId, _capability: &str) -> bool {
         true
     }

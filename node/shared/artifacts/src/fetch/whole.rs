@@ -8,7 +8,7 @@ use crate::progress::FileProgress;
 use crate::protocol::{Answer, Ask, TIMED_BYTES_MIN, Transfer};
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

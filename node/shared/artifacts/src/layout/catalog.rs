@@ -243,14 +243,12 @@ impl ArtifactStore {
     }
 
     /// Whether `digest` names a folder by its manifest, and not by the SHA-256 of its archive.
-    #[doc(hidden)]
     pub fn is_named_by_manifest(&self, digest: &ContentDigest) -> bool {
         self.catalog().get(digest).is_some_and(|summary| matches!(summary.form, Form::Folder(Naming::Manifest, _)))
     }
 
     /// The artifact under the SHA-256 of its bytes, which earlier releases verify. One that is named by a manifest or a
     /// list is read once, and gets a second name. Unless that is pinned, it is deleted with the first. Blocking.
-    #[doc(hidden)]
     pub fn as_archive(&self, digest: &ContentDigest) -> io::Result<Stored> {
         if let Some(archive) = self.known_archive(digest) {
             return Ok(archive);
@@ -275,7 +273,6 @@ impl ArtifactStore {
     }
 
     /// [`Self::as_archive`], if that needs to read nothing.
-    #[doc(hidden)]
     pub fn known_archive(&self, digest: &ContentDigest) -> Option<Stored> {
         if self.catalog().get(digest).is_none_or(|summary| summary.form.is_named_by_content()) {
             return Some(Stored { digest: *digest, size_bytes: self.size(digest)? });

@@ -14,7 +14,7 @@ use node_api::problem::{ApiError, Code};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::Deserialize;
 use utoipa::IntoParams;
 

@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use node_artifacts::{PinOwner, reads};
 use node_runs::custodians::Checkpoint;
-use node_telemetry::internal::{spawn_blocking, spawn_task};
+use node_telemetry::spawn::{spawn_blocking, spawn_task};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;

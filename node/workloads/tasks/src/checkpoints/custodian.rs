@@ -18,7 +18,7 @@ use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_artifacts::{FetchError, PinOwner};
 use node_runs::custodians::Checkpoint;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

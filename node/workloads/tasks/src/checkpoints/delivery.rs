@@ -7,15 +7,15 @@
 use super::TaskCheckpoints;
 use crate::negotiation::TaskEntry;
 use crate::service::now_ms;
+use consensus_base::time::Timestamp;
 use consensus_core::admission::TaskNeeds;
 use consensus_core::negotiation::{Attempt, CheckpointMark, TaskState};
-use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::job::JobFeatures;
 use futures::StreamExt as _;
 use node_mesh::Endpoint;
 use node_telemetry::background;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -32,7 +32,6 @@ fn keeps_work_in_volumes(needs: &TaskNeeds) -> bool {
 
 impl TaskCheckpoints {
     /// Acknowledges the work that running tasks keep in lasting volumes, until `stop`.
-    #[doc(hidden)]
     pub fn acknowledge_kept_work(&self, stop: &CancellationToken) {
         background::every("kept_work", ACKNOWLEDGE_EVERY, stop, self.clone(), Self::acknowledge_volumes);
     }

@@ -45,7 +45,7 @@ use node_mesh::{Codec, Endpoint};
 use node_registry::transport::RegistryTopic;
 use node_runs::channel::RunLease;
 use node_runs::custodians::{Checkpoint, CheckpointTransfer, SavingRun};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use protocol::{CustodianSet, Reach, Restore, Stage};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

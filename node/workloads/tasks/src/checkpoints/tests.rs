@@ -2,9 +2,9 @@
 
 use super::protocol::{CheckpointRecord, CopyStatus, CustodianSet, Reach, Replication, Restore, Stage, restore};
 use crate::run_peers::RunStatus;
+use consensus_base::time::Timestamp;
 use consensus_core::custody::{Binding, CustodyRecord};
 use consensus_core::negotiation::Target;
-use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, LeaseId, MemberId, TaskId};
 use node_runs::custodians::Checkpoint;
 use rand::{RngExt as _, SeedableRng as _};

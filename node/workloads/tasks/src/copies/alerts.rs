@@ -11,7 +11,7 @@ use node_api::access::Owner;
 use node_api::alerts::AffectedTask;
 use node_api::time::now_ms;
 use node_telemetry::background;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,7 +140,7 @@ fn missed_saves(state: &CopyState, unsaved_ms: u64) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::time::Timestamp;
+    use consensus_base::time::Timestamp;
     use cpi::ids::{ContentDigest, Epoch, Fence, MemberId};
     use node_runs::custodians::Checkpoint;
 

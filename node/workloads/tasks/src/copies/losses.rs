@@ -17,7 +17,7 @@ use node_alerts::Fault;
 use node_api::access::Owner;
 use node_api::alerts::AffectedTask;
 use node_runs::custodians::Checkpoint;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

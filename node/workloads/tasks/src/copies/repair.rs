@@ -12,7 +12,7 @@ use cpi::reason::Reason;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use node_alerts::Fault;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -5,7 +5,7 @@ use crate::records::copies::{SCRUB, ScrubState};
 use crate::service::TaskService;
 use cpi::ids::ContentDigest;
 use node_api::time::now_ms;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;

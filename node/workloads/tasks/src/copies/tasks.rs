@@ -25,7 +25,7 @@ use node_api::time::now_ms;
 use node_artifacts::PinOwner;
 use node_mesh::Endpoint;
 use node_runs::custodians::Checkpoint;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;

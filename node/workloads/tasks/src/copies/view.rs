@@ -3,8 +3,8 @@
 use super::{RepairError, Subject};
 use crate::checkpoints::internal;
 use crate::service::TaskService;
+use consensus_base::time::Timestamp;
 use consensus_core::extension::tags;
-use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use node_api::problem::ApiError;
 use node_api::storage::ResultsView;

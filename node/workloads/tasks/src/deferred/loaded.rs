@@ -3,8 +3,8 @@
 
 use super::{DEFERRED, DeferredTask};
 use crate::negotiation::labels::Labels;
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::TaskState;
-use consensus_core::time::Timestamp;
 use consensus_store::Records;
 use cpi::ids::TaskId;
 use std::collections::{BTreeMap, VecDeque};

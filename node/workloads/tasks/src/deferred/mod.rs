@@ -197,7 +197,7 @@ impl DeferredTasks {
     }
 
     /// The end of the deferred task that `id` is or belongs to, if there is such a task.
-    pub fn end_of_parent(&self, id: TaskId) -> Option<Option<consensus_core::time::Timestamp>> {
+    pub fn end_of_parent(&self, id: TaskId) -> Option<Option<consensus_base::time::Timestamp>> {
         let inner = self.lock();
         let (_, outline) = inner.tasks.outlines.range(..=id).next_back()?;
         (id <= outline.last_element).then_some(outline.ended)

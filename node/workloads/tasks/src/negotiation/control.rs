@@ -3,13 +3,13 @@
 use super::batches::BatchSize;
 use super::views::{PoolSnapshot, ProviderRun, QueueState};
 use crate::admission::Slot;
+use consensus_base::time::Now;
 use consensus_core::admission::Guest;
 use consensus_core::custody::Durability;
 use consensus_core::extension::Extended;
 use consensus_core::negotiation::{
     Experience, Input, Negotiator, OriginStats, PlanRequest, PlanResult, ProviderStats, Submission,
 };
-use consensus_core::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use node_telemetry::trace::TraceId;

@@ -11,7 +11,7 @@ use consensus_core::negotiation::{FileRef, Record, TaskRecord, read_document};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::task::job::FolderInput;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -114,12 +114,6 @@ impl Copies {
             }
             self.copy(custody.task, holder, results_to_copy(custody, self.me), Vec::new(), Vec::new());
         }
-    }
-
-    /// The name of [`Self::start_needed`] in release 0.1.0.
-    #[deprecated(note = "renamed to `start_needed`")]
-    pub fn look(&self, records: &[Record]) {
-        self.start_needed(records);
     }
 
     /// Fetches `files` and the parts of `folders` in the background, then confirms the copy to each member in `confirm_to`.

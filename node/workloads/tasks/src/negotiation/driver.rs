@@ -29,6 +29,7 @@ use super::undecided::Undecided;
 use super::views::NegotiationGauges;
 use crate::records::TaskRecords;
 use arc_swap::ArcSwap;
+use consensus_base::time::{Monotonic, Now};
 use consensus_core::capability::Capabilities;
 use consensus_core::custody;
 use consensus_core::custody::Durability;
@@ -37,7 +38,6 @@ use consensus_core::negotiation::recovery::submission_proof;
 use consensus_core::negotiation::{
     Attempt, Digest, Input, Message, Negotiator, PersistId, PlanResult, Record, RowExtensions,
 };
-use consensus_core::time::{Monotonic, Now};
 use consensus_store::StoreError;
 use cpi::ids::{MemberId, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};

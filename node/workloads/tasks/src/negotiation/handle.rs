@@ -9,14 +9,14 @@ use super::views::{NegotiationGauges, PoolSnapshot, PoolState, ProviderRun, Queu
 use crate::admission::{Admission, Slot};
 use crate::pseudonyms::Pseudonyms;
 use arc_swap::ArcSwap;
+use consensus_base::shared::Shared;
+use consensus_base::time::Now;
 use consensus_core::admission::Guest;
 use consensus_core::custody::Durability;
 use consensus_core::extension::{Extended, Extensions};
-use consensus_core::internal::Shared;
 use consensus_core::negotiation::{
     Experience, Input, Negotiator, OriginStats, PlanRequest, PlanResult, ProviderStats, Submission,
 };
-use consensus_core::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::DEFAULT_PROJECT;
@@ -72,7 +72,6 @@ impl NegotiationHandle {
     }
 
     /// The names by which providers know this region's users.
-    #[doc(hidden)]
     pub fn pseudonyms(&self) -> &Pseudonyms {
         &self.pseudonyms
     }
@@ -85,12 +84,6 @@ impl NegotiationHandle {
     /// The read model of tasks.
     pub fn read_model(&self) -> &Arc<TaskReadModel> {
         &self.read_model
-    }
-
-    /// The name of [`Self::read_model`] in release 0.1.0.
-    #[deprecated(note = "renamed to `read_model`")]
-    pub fn board(&self) -> &Arc<TaskReadModel> {
-        self.read_model()
     }
 
     /// Submits a task. Returns once it is on disk, with the durability that it reached.

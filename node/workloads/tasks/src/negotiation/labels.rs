@@ -1,9 +1,9 @@
 //! The attributes by which task lists are filtered. They are kept in memory, so that a search reads no rows.
 //! Those of closed tasks are also stored, so that a start loads them with one scan.
 
+use consensus_base::time::Timestamp;
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::TaskRecord;
-use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
 

@@ -11,7 +11,6 @@
 //! driver never waits for a peer: a full send queue is treated as no response.
 
 mod batches;
-#[doc(hidden)]
 pub mod connections;
 mod control;
 pub mod copies;
@@ -24,8 +23,6 @@ mod flaw;
 mod handle;
 mod inbox;
 mod index;
-#[doc(hidden)]
-pub mod internal;
 pub(crate) mod labels;
 mod orders;
 mod outgoing;
@@ -40,6 +37,7 @@ pub mod roster_age;
 mod scorer;
 mod showing;
 mod statements;
+pub mod testing;
 mod traces;
 mod undecided;
 mod urgency;

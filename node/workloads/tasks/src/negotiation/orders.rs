@@ -1,8 +1,8 @@
 //! Run orders and messages held back until the write that they depend on is durable. None waits for a later write.
 
+use consensus_base::time::Monotonic;
 use consensus_core::extension::Extended;
 use consensus_core::negotiation::{Attempt, Message, PersistId, RunOrder};
-use consensus_core::time::Monotonic;
 use cpi::ids::MemberId;
 use std::collections::BTreeMap;
 

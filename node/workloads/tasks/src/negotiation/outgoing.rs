@@ -1,8 +1,8 @@
 //! Outgoing negotiation messages: batched per tick by peer and class, and packed into frames that are signed once each.
 
 use bytes::Bytes;
+use consensus_base::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::capability::{Capabilities, EXTENSIONS};
-use consensus_core::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::extension::{Extended, Extensions};
 use consensus_core::negotiation::{Message, MessageClass, Progress, notice_frame, seal_extended_frames};
 use cpi::ids::MemberId;

@@ -7,16 +7,16 @@ use super::outgoing::send_notice;
 use super::results::Fetched;
 use super::urgency::{LATER, sync_delay};
 use crate::records::TaskRecords;
+use consensus_base::time::Monotonic;
 use consensus_core::custody::Durability;
 use consensus_core::extension::Extended;
 use consensus_core::negotiation::{
     Action, AskMode, Attempt, FileRef, Input, Message, Output, PersistId, Record, RunGrant, RunOrder,
 };
-use consensus_core::time::Monotonic;
 use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
 use node_runs::channel::{RunCommand, RunLease};
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use node_telemetry::trace::TraceId;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use super::error::HandleError;
 use super::handle::NegotiationHandle;
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{Attempt, Negotiator};
-use consensus_core::time::Timestamp;
 use std::time::Duration;
 use tokio::time::sleep;
 

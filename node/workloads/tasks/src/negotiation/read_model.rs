@@ -18,13 +18,13 @@ use super::labels::{Labels, provider_of};
 use crate::copies::Repairs;
 use crate::deferred::DeferredTasks;
 use crate::records::{Summary, TaskRecords, TaskRecordsError};
+use consensus_base::shared::Shared;
+use consensus_base::time::Timestamp;
 use consensus_core::admission::Admission;
 use consensus_core::custody::{CustodyRecord, Durability};
-use consensus_core::internal::Shared;
 use consensus_core::negotiation::{
     Attempt, Decision, EndedRun, EventKind, LeaseRecord, Record, TaskEvent, TaskRecord, TaskState,
 };
-use consensus_core::time::Timestamp;
 use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -179,7 +179,6 @@ impl TaskReadModel {
     }
 
     /// What the origin decided when it admitted `task`. Reads one row.
-    #[doc(hidden)]
     pub fn admission(&self, task: &TaskEntry) -> Admission {
         let extensions = self.records.task_extensions(task.record.task).unwrap_or_else(|error| {
             tracing::warn!(task_id = %task.record.task, %error, "failed to read a task's admission record");
@@ -380,7 +379,6 @@ impl TaskReadModel {
     }
 
     /// The loop that repairs copies.
-    #[doc(hidden)]
     pub fn repairs(&self) -> &Repairs {
         &self.repairs
     }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::records::TaskRecords;
 use bytes::Bytes;
-use consensus_core::envelope::Federation;
+use consensus_base::envelope::Federation;
 use consensus_core::negotiation::{
     Digest, Input, Need, NegotiationConfig, OwnPool, Preferences, RunOutcome, Scores, Submission,
 };

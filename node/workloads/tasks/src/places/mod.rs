@@ -1,4 +1,4 @@
-//! Where a project's data may go. This is no API.
+//! Where a project's data may go.
 //!
 //! *Restrictions* belong to data. A task inherits those of all that it can read, and passes them on to all that it can
 //! write. A *policy* belongs to a project, and narrows the places of its objects without becoming a part of the data.
@@ -60,7 +60,7 @@ pub fn authorize_lifting(
     audited::note("declassified_from", before);
     audited::note("declassified_to", after);
 
-    if !node_http::internal::may_declassify(state, caller, project) {
+    if !node_http::authorize::may_declassify(state, caller, project) {
         let detail = format!("the data {before}, and {} may not declassify in project {project}", caller.user());
         let hint = "That needs the role declassifier or admin, and a token that is not limited by --permissions.";
         return Err(ApiError::new(Code::Denied, detail).hint(hint));

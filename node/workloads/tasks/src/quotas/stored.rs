@@ -6,7 +6,7 @@ use consensus_core::negotiation::EventKind;
 use node_api::access::Owner;
 use node_artifacts::ArtifactStore;
 use node_artifacts::projects::ProjectArtifacts;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;

@@ -13,7 +13,7 @@ use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
 use node_membership::known::KnownMembers;
 use node_storage::{Table, tables};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +34,6 @@ const PAUSE_PER_TASK: Duration = Duration::from_millis(5);
 
 impl TaskReadModel {
     /// Keeps the copies current. It never returns.
-    #[doc(hidden)]
     pub async fn keep_escrowed(self: Arc<Self>, me: MemberId, members: KnownMembers) {
         let watch = CUSTODY.watch(&self.records().records);
         let mut joins = members.changes();
@@ -132,7 +131,6 @@ impl TaskRecords {
     }
 
     /// Merges the copies that have returned from the escrow. The negotiator must not be running. Blocking.
-    #[doc(hidden)]
     pub fn merge_escrowed(&self, me: MemberId) -> Result<Merged, TaskRecordsError> {
         let mut batch = RecordBatch::default();
         for row in ESCROWED.rows(&self.records) {

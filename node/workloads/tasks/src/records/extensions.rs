@@ -3,10 +3,10 @@
 
 use super::removal::delete_of_task;
 use super::{TaskRecords, TaskRecordsError};
+use consensus_base::time::Timestamp;
 use consensus_core::admission::RunKind;
 use consensus_core::extension::{Extended, Extensions, tags};
 use consensus_core::negotiation::{Attempt, Record, Restored, Row, RowExtensions, TaskEvent};
-use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records};
 use cpi::ids::{Fence, TaskId};
 use node_storage::{Table, tables};
@@ -67,7 +67,6 @@ impl TaskRecords {
     }
 
     /// The kind of a run in this region. `None` if an earlier release granted its lease, or that cannot be read.
-    #[doc(hidden)]
     pub fn run_kind(&self, run: Attempt) -> Option<RunKind> {
         let extensions = self.lease_extensions(run).inspect_err(|error| {
             tracing::warn!(task_id = %run.task, %error, "failed to read a lease's profile");

@@ -4,8 +4,8 @@ use super::copies::KEPT_UNTIL;
 use super::{TaskRecords, TaskRecordsError};
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
-use node_storage::internal::gate::{self, Action};
-use node_storage::{Table, tables};
+use node_storage::gate::Action;
+use node_storage::{Table, gate, tables};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

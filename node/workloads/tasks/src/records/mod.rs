@@ -23,12 +23,12 @@ mod usage;
 pub use rows::idempotency_row;
 
 use crate::observer::RunObserver;
-use consensus_core::codec::CodecError;
+use consensus_base::codec::CodecError;
+use consensus_base::time::Timestamp;
 use consensus_core::custody::{CustodyRecord, Found};
 use consensus_core::negotiation::{
     Attempt, Decision, EndedRun, Record, Restored, RestoredTask, RowExtensions, Stay, TaskEvent, TaskRecord, TaskState,
 };
-use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::Reason;

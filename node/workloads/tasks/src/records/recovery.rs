@@ -5,10 +5,10 @@
 use super::rows::{CUSTODY, KEPT, LEASES, TOMBSTONES};
 use super::{TaskRecords, TaskRecordsError};
 use crate::negotiation::TaskReadModel;
-use consensus_core::codec;
+use consensus_base::codec;
+use consensus_base::time::Timestamp;
 use consensus_core::negotiation::recovery::{TaskCopy, UNVERIFIED_OWNER};
 use consensus_core::negotiation::{LeaseRecord, Record, RowExtensions, read_document};
-use consensus_core::time::Timestamp;
 use consensus_store::RecordBatch;
 use cpi::dictionary::Dictionary;
 use cpi::ids::{Fence, MemberId, TaskId};
@@ -16,7 +16,7 @@ use cpi::task::job::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE};
 use ed25519_dalek::SigningKey;
 use node_mesh::{Endpoint, MeshHandle};
 use node_storage::{Table, tables};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -61,7 +61,6 @@ struct Page {
 
 /// What [`TaskRecords::merge_copies`] changed.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Merged {
     /// Tasks of this origin that were added or brought up to date.
     pub tasks: u64,
@@ -71,7 +70,6 @@ pub struct Merged {
 
 /// What the recovered tasks lack.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Gaps {
     /// Tasks whose owner is unknown.
     pub unverified: Vec<TaskId>,

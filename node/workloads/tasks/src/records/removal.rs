@@ -3,9 +3,9 @@
 use super::checkpoints::{CHECKPOINTS, HISTORY};
 use super::rows::*;
 use super::{Repeated, TaskRecords, TaskRecordsError};
+use consensus_base::time::Timestamp;
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::TaskRecord;
-use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records};
 use cpi::ids::{ContentDigest, TaskId};
 use node_storage::{Key, Table};

@@ -1,9 +1,9 @@
 //! The tables of tasks and leases. None skips a damaged row: a forgotten fence or lease could let two results count.
 
 use super::{Repeated, Summary};
+use consensus_base::time::Timestamp;
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::{Decision, EndedRun, LeaseRecord, Stay, TaskEvent, TaskRecord};
-use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, TaskId};
 use node_storage::{Table, tables};
 use sha2::Digest as _;

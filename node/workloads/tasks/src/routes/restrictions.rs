@@ -9,7 +9,7 @@ use node_alerts::Alerts;
 use node_api::access::{DEFAULT_PROJECT, Permission};
 use node_api::places::{Declassification, ProjectPolicy, ProjectPolicyView, Restrictions};
 use node_api::problem::{ApiError, Code};
-use node_dependencies::internal::Dependencies;
+use node_dependencies::Dependencies;
 use node_http::audited;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};

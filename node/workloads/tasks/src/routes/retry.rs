@@ -8,7 +8,7 @@ use node_api::tasks::TaskView;
 use node_api::tasks::checkpoint::RetryRequest;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Service};
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use node_telemetry::trace::TraceId;
 use std::sync::Arc;
 

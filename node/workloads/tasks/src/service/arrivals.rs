@@ -6,7 +6,7 @@ use crate::negotiation::{ResultFetcher, fetch_each};
 use consensus_core::negotiation::FileRef;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -31,12 +31,6 @@ impl Arrivals {
     /// Creates an empty set of transfers that uses `fetcher`.
     pub fn new(fetcher: Arc<dyn ResultFetcher>) -> Self {
         Self { fetcher, transfers: Arc::default() }
-    }
-
-    /// The name of [`Self::ensure_fetched`] in release 0.1.0.
-    #[deprecated(note = "renamed to `ensure_fetched`")]
-    pub async fn bring(&self, task: TaskId, sources: Vec<MemberId>, files: &[FileRef]) -> Result<(), Reason> {
-        self.ensure_fetched(task, sources, files).await
     }
 
     /// Fetches each of `files` from the first of `sources` that has it. A file that no source has is skipped.

@@ -9,7 +9,7 @@ use cpi::ids::{ContentDigest, TaskId};
 use node_api::access::Rights;
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::places::DatumPlacesView;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

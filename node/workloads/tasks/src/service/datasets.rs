@@ -26,25 +26,21 @@ pub trait DatasetCatalogue: Send + Sync {
     async fn expect_outputs(&self, task: TaskId) -> Result<(), Reason>;
 
     /// Whether no region stores the latest version any more.
-    #[doc(hidden)]
     fn is_lost(&self, _project: &str, _dataset: &DatasetRef) -> Result<bool, Reason> {
         Ok(false)
     }
 
     /// Deletes a dataset in all regions, if it exists.
-    #[doc(hidden)]
     async fn remove(&self, _project: &str, _dataset: &DatasetRef) -> Result<(), Reason> {
         Ok(())
     }
 
     /// Adds the results of a task as the next version of `dataset`.
-    #[doc(hidden)]
     async fn add_result(&self, _project: &str, _dataset: &DatasetRef, _folder: ResultFolder) -> Result<(), Reason> {
         Err(Reason::new(cpi::reason::ReasonCode::BackendUnsupported, "this catalogue takes no results of tasks"))
     }
 
     /// The restrictions of each version of `project` that has one of `digests` as its manifest or as a part.
-    #[doc(hidden)]
     fn restrictions_of_content(
         &self,
         _project: &str,
@@ -54,20 +50,17 @@ pub trait DatasetCatalogue: Send + Sync {
     }
 
     /// The versions of `project` that have content.
-    #[doc(hidden)]
     fn stored_versions(&self, _project: &str) -> Result<Vec<StoredVersion>, Reason> {
         Ok(Vec::new())
     }
 
     /// The homes of the copies in this region that have `digest`.
-    #[doc(hidden)]
     fn homes_of(&self, _digest: &ContentDigest) -> Result<Vec<MemberId>, Reason> {
         Ok(Vec::new())
     }
 }
 
 /// Where a version of a dataset is and has been.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct StoredVersion {
     /// `NAME@VERSION`.
@@ -81,7 +74,6 @@ pub struct StoredVersion {
 }
 
 /// Outputs of a task as a stored folder, with the task's restrictions.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ResultFolder {
     pub task: TaskId,
@@ -95,7 +87,6 @@ pub struct ResultFolder {
 }
 
 /// The number of regions that are to store the outputs of a task.
-#[doc(hidden)]
 pub fn copies_of(spec: &TaskDocument) -> u8 {
     spec.job.copies.unwrap_or(if spec.durability == Some(Durability::Local) { 1 } else { 2 })
 }

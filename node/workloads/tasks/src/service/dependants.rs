@@ -10,9 +10,9 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{DATASET_SCHEME, TaskDocument};
 use node_api::access::Owner;
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Dependant, Effect, Holding, Id, Kind, Object, Source, unreadable};
+use node_dependencies::{Dependant, Effect, Holding, Id, Kind, Object, Source, unreadable};
 use node_membership::known::KnownMembers;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -174,7 +174,6 @@ impl TaskObjects {
 
 impl TaskService {
     /// This region, as the record of dependencies names it.
-    #[doc(hidden)]
     pub fn this_member(&self) -> Id {
         Kind::Member.named(self.parts.members.region(self.parts.mesh.me()))
     }

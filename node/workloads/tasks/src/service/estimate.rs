@@ -43,7 +43,6 @@ fn spend_of(owner: &Owner<'_>, kind: SpendKind, spec: &TaskDocument, quote: &Quo
 
 impl TaskService {
     /// Has the calls that reserve and estimate.
-    #[doc(hidden)]
     pub fn spending(&self) -> &NegotiationHandle {
         &self.parts.negotiation
     }
@@ -71,7 +70,6 @@ impl TaskService {
     }
 
     /// What `count` tasks with the document `spec` cost: for a service each day, and otherwise in total.
-    #[doc(hidden)]
     pub async fn price(
         &self,
         owner: &Owner<'_>,
@@ -150,7 +148,6 @@ impl TaskService {
     }
 
     /// Prices `count` tasks with the document `spec`, and refuses them if they need an approval that they lack.
-    #[doc(hidden)]
     pub async fn reserve_runs(
         &self,
         owner: &Owner<'_>,

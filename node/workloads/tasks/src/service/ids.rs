@@ -1,7 +1,7 @@
 //! Task ids: 6 bytes of time, 4 bytes of the origin's member id, and 6 random bytes.
 
 use super::now_ms;
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 
 pub(super) fn new_id(me: MemberId) -> [u8; 16] {

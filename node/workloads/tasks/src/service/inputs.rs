@@ -9,7 +9,7 @@ use cpi::task::TaskSpec;
 use cpi::task::job::{FolderInput, TaskDocument};
 use node_artifacts::projects::ProjectArtifacts;
 use node_artifacts::{FolderError, PinOwner};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 
 /// One artifact of an input.
@@ -90,13 +90,11 @@ impl TaskService {
 
     /// Keeps a workspace's uploaded inputs until [`Self::retain_workspace_pins`] leaves out the returned pin. `pin` is the
     /// earlier one for the same inputs, if there is one.
-    #[doc(hidden)]
     pub async fn pin_workspace(&self, pin: Option<TaskId>, spec: &TaskDocument) -> Result<TaskId, TaskError> {
         self.pin_template(Some(pin.unwrap_or_else(node_artifacts::ArtifactStore::new_workspace_pin)), spec).await
     }
 
     /// Removes the pins of all other workspaces.
-    #[doc(hidden)]
     pub async fn retain_workspace_pins(&self, pins: &std::collections::BTreeSet<TaskId>) -> Result<(), TaskError> {
         let store = self.parts.store.clone();
         let mut unused = store.workspace_pins();

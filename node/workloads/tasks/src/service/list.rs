@@ -8,7 +8,7 @@ use cpi::ids::{MemberId, TaskId};
 use node_api::access::{Owner, Permission};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::{TaskCounts, TaskPage, TaskQuery};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -12,13 +12,11 @@ mod compat;
 pub mod data;
 pub mod datasets;
 pub(crate) mod deferred;
-#[doc(hidden)]
 pub mod dependants;
 pub(crate) mod environments;
 mod error;
 mod estimate;
 pub(crate) mod explain;
-#[doc(hidden)]
 pub mod holdings;
 mod ids;
 pub(crate) mod inputs;
@@ -48,7 +46,6 @@ pub mod storage;
 mod submit;
 mod templates;
 pub(crate) mod usage;
-#[doc(hidden)]
 pub mod volume_moves;
 
 use crate::checkpoints::TaskCheckpoints;
@@ -56,9 +53,9 @@ use crate::negotiation::{HandleError, NegotiationHandle, TaskEntry, TaskReadMode
 pub(crate) use admit::ShownTotals;
 use arrivals::Arrivals;
 use bytes::Bytes;
-use consensus_core::envelope::Federation;
+use consensus_base::envelope::Federation;
+use consensus_base::shared::Shared;
 use consensus_core::extension::tags;
-use consensus_core::internal::Shared;
 use consensus_core::negotiation::{DOCUMENT_BYTES_MAX, TaskEvent, read_document};
 use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
@@ -84,7 +81,6 @@ use recent_plans::RecentPlans;
 use render::{event_view, history, task_view};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-#[doc(hidden)]
 pub use submit::NewTask;
 use submit::SubmissionLocks;
 use tokio::sync::{Mutex, broadcast};

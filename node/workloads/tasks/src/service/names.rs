@@ -11,7 +11,7 @@ use cpi::ids::TaskId;
 use node_api::access::Owner;
 use node_api::tasks::array::SHORT_ID_CHARS;
 use node_api::tasks::table::{Intent, NAME_SEPARATOR};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -33,7 +33,6 @@ impl TaskService {
     }
 
     /// A plan that will not be submitted. It holds nothing, so the task that follows it need not wait for its capacity.
-    #[doc(hidden)]
     pub async fn plan_without_hold(&self, owner: Owner<'_>, spec: TaskDocument) -> Result<PlanView, TaskError> {
         Ok(self.make_plan(owner, spec, &[], false).await?.plan)
     }

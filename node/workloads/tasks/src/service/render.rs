@@ -227,7 +227,7 @@ pub fn event_view(index: Option<u64>, event: &TaskEvent, members: &KnownMembers)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_core::time::Timestamp;
+    use consensus_base::time::Timestamp;
     use cpi::ids::TaskId;
 
     #[test]

@@ -18,7 +18,6 @@ pub trait Resolver: Send + Sync {
     }
 
     /// Like `resolve`, for the volumes alone.
-    #[doc(hidden)]
     fn locate_volumes(&self, _project: &str, _task: &mut TaskDocument) -> Result<(), ApiError> {
         Ok(())
     }
@@ -27,7 +26,6 @@ pub trait Resolver: Send + Sync {
 impl TaskService {
     /// Gives a resolved document the present places of its volumes. It fails with a conflict while one of them moves, and
     /// changes nothing if it fails.
-    #[doc(hidden)]
     pub fn locate_volumes(&self, project: &str, task: &mut TaskDocument) -> Result<(), ApiError> {
         let resolvers = self.resolvers.read().unwrap_or_else(PoisonError::into_inner);
         resolvers.iter().try_for_each(|resolver| resolver.locate_volumes(project, task))

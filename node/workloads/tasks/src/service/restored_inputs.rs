@@ -7,8 +7,8 @@ use consensus_core::negotiation::{FileRef, LeasePhase};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::ReasonCode;
 use node_mesh::{CallError, Endpoint};
-use node_storage::internal::restore;
-use node_telemetry::internal::spawn_blocking;
+use node_storage::restore;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +22,6 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 impl TaskService {
     /// Returns inputs to the origins that ask for them.
-    #[doc(hidden)]
     pub fn serve_restored_origins(self: &Arc<Self>) {
         self.parts.mesh.serve(RETURN_INPUTS, self.clone(), |this, from, task| async move {
             let returned = spawn_blocking(move || this.return_inputs(from, task)).await;
@@ -42,7 +41,6 @@ impl TaskService {
     }
 
     /// Returns once no provider has any more to return. It does nothing on a node that was never restored.
-    #[doc(hidden)]
     pub async fn recover_inputs(self: Arc<Self>) {
         if !matches!(restore::last(self.read_model().records().records()), Ok(Some(_))) {
             return;

@@ -17,7 +17,7 @@ use node_api::artifacts::TransferView;
 use node_api::tasks::{LogPiece, LogSizes};
 use node_artifacts::reads;
 use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PutError, TIMED_BYTES_MIN, Transfer};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 
 /// Before a file of this size is fetched, the earlier ones are pinned, as they could expire during its transfer.
 const LONG_TRANSFER_BYTES: u64 = 64 << 20;

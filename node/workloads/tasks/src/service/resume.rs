@@ -3,7 +3,7 @@
 use super::deferred::driver::stored_document;
 use super::{TaskError, TaskService};
 use crate::checkpoints::{ResumeSource, TaskCheckpoints, internal, position, view};
-use consensus_core::internal::Shared;
+use consensus_base::shared::Shared;
 use consensus_core::negotiation::TaskState;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};

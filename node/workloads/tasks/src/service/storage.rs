@@ -16,7 +16,7 @@ use node_api::time::now_ms;
 use node_artifacts::projects::ProjectArtifacts;
 use node_artifacts::{ArtifactStore, Deletion};
 use node_mesh::Endpoint;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Removes artifacts that nothing needs, such as the inputs that ended runs have left. They would stay for a day.
@@ -169,7 +169,6 @@ impl TaskService {
     }
 
     /// Lets origins remove deleted files from this region's cache.
-    #[doc(hidden)]
     pub fn serve_evictions(&self) {
         let uploads = uploads(self.read_model(), &self.parts.store);
         self.parts.mesh.serve(EVICT, uploads, |uploads, _, digests: Vec<ContentDigest>| async move {

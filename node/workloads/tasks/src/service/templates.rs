@@ -11,7 +11,7 @@ use cpi::task::TaskDocument;
 use node_api::access::Owner;
 use node_api::tasks::ReasonView;
 use node_artifacts::ArtifactStore;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -33,7 +33,6 @@ impl TaskService {
     }
 
     /// Whether two checked templates differ at most in the modification times of their files.
-    #[doc(hidden)]
     pub async fn have_same_content(&self, mut templates: [TaskDocument; 2]) -> bool {
         let store = self.parts.store.clone();
         let compare = move || {
@@ -46,14 +45,12 @@ impl TaskService {
     }
 
     /// A digest that changes with the values of a template's secrets.
-    #[doc(hidden)]
     pub fn revision_of_secrets(&self, project: &str, spec: &TaskDocument) -> Result<ContentDigest, TaskError> {
         node_secrets::revision_of_secrets(self.read_model().records().records(), project, spec)
             .map_err(TaskError::Refused)
     }
 
     /// Why a task of a checked template could not start now, if it could not. No capacity is held.
-    #[doc(hidden)]
     pub async fn obstacle_to(&self, owner: Owner<'_>, spec: &TaskDocument) -> Result<Option<String>, TaskError> {
         let cause = |reason: ReasonView| if reason.detail.is_empty() { reason.sentence } else { reason.detail };
         let admitted = self.admit(Candidate::of_user(owner, spec, Purpose::Preview { hidden: &[] })).await?;
@@ -119,7 +116,6 @@ impl TaskService {
 
     /// The tasks of this origin that `is_wanted` selects among those that are open, or ended at `since_ms` or later.
     /// Controllers compare them with their own rows.
-    #[doc(hidden)]
     pub async fn own_tasks(
         self: &Arc<Self>,
         since_ms: Option<u64>,
@@ -146,7 +142,6 @@ impl TaskService {
     }
 
     /// Like [`Self::acknowledge_work`], and returns whether that succeeded.
-    #[doc(hidden)]
     pub async fn try_acknowledge_work(&self, id: TaskId) -> bool {
         let Ok(checkpoints) = self.checkpoints() else { return false };
         if let Err(error) = checkpoints.acknowledge_work(id).await {
@@ -157,12 +152,11 @@ impl TaskService {
     }
 
     /// Each image that a run of the task has pinned, as `NAME@DIGEST` by its name in the document.
-    #[doc(hidden)]
     pub fn pinned_images(&self, id: TaskId) -> BTreeMap<String, String> {
         let extensions = self.read_model().records().task_extensions(id).unwrap_or_default();
         let mut pins = extensions.get(tags::IMAGE_PINS).unwrap_or_default();
         for (name, pin) in &mut pins {
-            *pin = adapter_contract::internal::pinned_image(name, pin);
+            *pin = adapter_contract::pinned_image(name, pin);
         }
         pins
     }

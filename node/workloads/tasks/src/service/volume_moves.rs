@@ -40,14 +40,12 @@ impl OnMove {
 
 impl TaskService {
     /// Whether a task that is about to be cancelled for a move is to be retried after it.
-    #[doc(hidden)]
     pub fn follows_its_volumes(&self, id: TaskId) -> Result<bool, TaskError> {
         let Some(task) = self.read_model().task(id)? else { return Ok(false) };
         Ok(task.custody.cancel.is_none() && OnMove::of(&self.read_model().admission(&task).kind) == OnMove::Follows)
     }
 
     /// Retries such a task for its owner, unless it has been retried or has ended by itself.
-    #[doc(hidden)]
     pub async fn retry_after_move(self: Arc<Self>, id: TaskId) -> Result<(), ApiError> {
         if self.latest_retry(id)? != id || matches!(self.get(id)?.state.as_str(), "succeeded" | "failed") {
             return Ok(());

@@ -12,9 +12,9 @@ pub use crate::routes::list::TableQuery;
 use crate::negotiation::TaskEntry;
 use crate::service::list::Search;
 use crate::service::{TaskError, TaskService};
+use consensus_base::time::Timestamp;
 use consensus_core::admission::TaskKind;
 use consensus_core::negotiation::{ChipNeed, Need, read_document};
-use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::task::TaskDocument;
 use node_api::access::Permission;
@@ -106,7 +106,6 @@ fn sums_of(rows: &[TaskRow]) -> TaskSums {
     sums
 }
 
-#[doc(hidden)]
 impl TaskService {
     /// Returns a page of the table. Blocking.
     pub fn table(&self, selection: Selection, caller: &Caller, charges: ChargesOf<'_>) -> Result<TaskTable, ApiError> {

@@ -72,7 +72,7 @@ impl Claims {
 
     /// The expiry in RFC 3339.
     pub fn expires_at(&self) -> String {
-        node_api::time::rfc3339(consensus_core::time::Timestamp(self.expires_s.saturating_mul(1000)))
+        node_api::time::rfc3339(consensus_base::time::Timestamp(self.expires_s.saturating_mul(1000)))
     }
 }
 

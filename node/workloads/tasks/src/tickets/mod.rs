@@ -3,7 +3,6 @@
 //! Issuing a ticket stores nothing. A custodian verifies the signature and then asks the origin whether the token that
 //! requested the ticket still has its permissions. It relies on the signature alone only if the origin does not respond.
 
-#[doc(hidden)] // for the fuzz targets
 pub mod claims;
 mod endpoints;
 mod peers;
@@ -59,7 +58,6 @@ impl Tickets {
     }
 
     /// Makes the endpoint's URL follow `current`, which returns `None` while other sites cannot reach this node.
-    #[doc(hidden)]
     pub fn derive_url(&self, current: Box<dyn Fn() -> Option<String> + Send + Sync>) {
         let _ = self.endpoints.current_url.set(current);
     }

@@ -2,8 +2,8 @@
 
 use super::Supervision;
 use crate::local::{clock, shared};
+use adapter_contract::SHARED_FOLDER_VARIABLE;
 use adapter_contract::gang::RANKS_VARIABLE;
-use adapter_contract::internal::SHARED_FOLDER_VARIABLE;
 use adapter_files::checkpoint::Ending;
 use adapter_files::shared::Member;
 use cpi::reason::ReasonCode;
@@ -53,7 +53,7 @@ impl Supervision<'_> {
 
     fn shares_checkpoint(&self) -> bool {
         let path = self.record.request.env.get(SHARED_FOLDER_VARIABLE);
-        adapter_contract::internal::shares_checkpoint(path, &self.record.options)
+        adapter_contract::shares_checkpoint(path, &self.record.options)
     }
 
     /// Call this after all the run's processes have ended. On rank 0, waits for those of the other ranks, and returns how

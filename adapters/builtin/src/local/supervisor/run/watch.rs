@@ -132,7 +132,7 @@ impl Supervision<'_> {
 
     pub(super) fn pids(&self) -> RunPids<'_> {
         // The ranks of a shared folder have one user id, and their workers may share a machine.
-        let uid = self.record.uid.filter(|_| !adapter_contract::internal::has_shared_folder(&self.record.request));
+        let uid = self.record.uid.filter(|_| !adapter_contract::has_shared_folder(&self.record.request));
         RunPids { group: self.group.as_ref(), uid, descent: self.namespaces.descent(self.packer()) }
     }
 

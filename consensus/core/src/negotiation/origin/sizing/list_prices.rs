@@ -14,7 +14,7 @@ use crate::negotiation::ranking::judge::check_region;
 use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::region::{Region, Wanted};
 use crate::negotiation::task_price::{ListPrice, TaskPrice, quoted_ms};
-use crate::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::resource::Quantity;
 use cpi::task::job::{JobFeatures, StartTime};
@@ -28,7 +28,6 @@ const LOG_BYTES: u64 = 64 << 20;
 
 impl Negotiator {
     /// Sets the time from which [`Self::list_prices`] counts. Every input does that too.
-    #[doc(hidden)]
     pub fn set_pricing_time(&mut self, now: Timestamp) {
         self.pricing_time = now;
     }
@@ -36,7 +35,6 @@ impl Negotiator {
     /// The price of `task` in each class where `project` could run it. `need` is a result of [`Self::with_shares`].
     ///
     /// It is empty if the price is unknown: no class suits the task, or it must wait for a pool that has no servers yet.
-    #[doc(hidden)]
     pub fn list_prices(
         &self,
         project: &str,

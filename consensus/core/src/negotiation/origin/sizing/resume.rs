@@ -6,7 +6,7 @@ use crate::extension::tags;
 use crate::negotiation::Negotiator;
 use crate::negotiation::need::VariantNeed;
 use crate::negotiation::origin::{Origin, ranking_request};
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::TaskId;
 
 impl Origin {
@@ -41,7 +41,6 @@ impl Origin {
 
 impl Negotiator {
     /// Notes what each server of a held task needs to restore its latest checkpoint. The task's next write includes it.
-    #[doc(hidden)]
     pub fn note_resume_bytes(&mut self, id: TaskId, bytes: u64) {
         if let Some(task) = self.origin.tasks.get_mut(&id) {
             task.extensions.set(tags::RESUME_BYTES, &bytes);

@@ -17,7 +17,7 @@ use crate::negotiation::ranking::judge::{Refusal, VariantShapes, fit, judge};
 use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::region::Wanted;
 use crate::negotiation::shape::ClassLookup;
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::ids::MemberId;
 use cpi::resource::{GIB, Quantity};
 use cpi::task::TaskDocument;

@@ -36,7 +36,6 @@ pub struct SuitableClass {
 
 impl Negotiator {
     /// The classes that suit a task of `project`, the best first. Fails with the reason if there are none.
-    #[doc(hidden)]
     pub fn suitable_classes(
         &self,
         project: &str,

@@ -12,7 +12,7 @@ use crate::negotiation::outbox::Outbox;
 use crate::negotiation::provider::lease::Lease;
 use crate::negotiation::provider::{Due, HostInput, Provider};
 use crate::negotiation::target::Target;
-use crate::time::{Monotonic, Now, Timestamp};
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
 use std::collections::BTreeSet;

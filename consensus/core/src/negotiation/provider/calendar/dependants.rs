@@ -73,32 +73,27 @@ impl Provider {
     }
 
     /// The name of the worker that is this server.
-    #[doc(hidden)]
     pub fn worker_name(&self, pool: &str, class: &str, server: u32) -> Option<String> {
         self.hosts.names.get(&(pool.to_owned(), class.to_owned(), server)).cloned()
     }
 
     /// Whether a worker takes work; `None` if no pool has it.
-    #[doc(hidden)]
     pub fn is_worker_open(&self, name: &str) -> Option<bool> {
         let (place, server) = self.server_of_worker(host_key(name))?;
         Some(self.capacity.outlook(place.0, place.1, server).is_some())
     }
 
     /// The names of a booking's workers.
-    #[doc(hidden)]
     pub fn workers_of(&self, booking: &Booking) -> Vec<String> {
         booking.servers.iter().filter_map(|server| self.worker_name(&booking.pool, &booking.class, *server)).collect()
     }
 
     /// The names of the workers that are sold, now or later.
-    #[doc(hidden)]
     pub fn booked_workers(&self) -> BTreeSet<String> {
         self.calendar.bookings.values().flat_map(|booking| self.workers_of(booking)).collect()
     }
 
     /// The tasks that wait here, each with its origin and the server classes that could run it.
-    #[doc(hidden)]
     pub fn waiting_tasks(&self) -> BTreeMap<TaskId, (MemberId, Vec<Target>)> {
         let target_of = |place: Place| {
             let pool = self.capacity.pool(place.0);

@@ -6,7 +6,7 @@ use crate::negotiation::counter::Counter;
 use crate::negotiation::provider::Provider;
 use crate::negotiation::provider::fitting::FitRequest;
 use crate::negotiation::target::Target;
-use crate::time::Monotonic;
+use consensus_base::time::Monotonic;
 use cpi::resource::Quantity;
 use std::collections::BTreeMap;
 

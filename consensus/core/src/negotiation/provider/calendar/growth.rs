@@ -9,7 +9,7 @@ use super::{Claim, Listed, Place, Way};
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::provider::Provider;
 use crate::negotiation::record::LeasePhase;
-use crate::time::Now;
+use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,6 @@ const FULL_LIST: usize = 16;
 
 /// The servers that a class can gain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Growth {
     /// How many more machines may be requested now.
     pub headroom: u32,
@@ -43,7 +42,6 @@ impl Growth {
 
 /// What tasks need of a class that can grow.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MachineDemand {
     /// How many machines to request, within the headroom.
     pub new_machines: u32,

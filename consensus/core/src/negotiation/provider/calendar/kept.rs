@@ -11,7 +11,7 @@ use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::provider::{Due, Provider};
 use crate::negotiation::rows::{Batch, Row, RowExtensions};
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::Quantity;
 use std::collections::{BTreeMap, BTreeSet};

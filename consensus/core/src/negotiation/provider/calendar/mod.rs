@@ -42,7 +42,7 @@ use crate::negotiation::origin::queueing::is_full;
 use crate::negotiation::queueing::{QueuePolicy, QueueTerms};
 use crate::negotiation::share::cost;
 use crate::negotiation::target::Target;
-use crate::time::{Monotonic, Timestamp};
+use consensus_base::time::{Monotonic, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::Quantity;
 use rand_chacha::ChaCha8Rng;
@@ -166,7 +166,7 @@ pub(in crate::negotiation) struct Calendar {
     /// Since when the servers of bookings have been out of service, by booking and server.
     booked_outages: BTreeMap<(TaskId, u32), Monotonic>,
     /// The terms of the pools that have none of their own.
-    default_terms: crate::internal::BookingTerms,
+    default_terms: crate::negotiation::BookingTerms,
     growths: growth::Growths,
     turnover: BTreeMap<Place, Turnover>,
     /// That from before the start, until its class appears.

@@ -9,7 +9,7 @@ use crate::negotiation::outbox::Outbox;
 use crate::negotiation::provider::reclaim::Victims;
 use crate::negotiation::provider::{Due, Provider};
 use crate::negotiation::queueing::Called;
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::TaskId;
 use cpi::resource::Quantity;
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,7 +11,7 @@ use crate::negotiation::provider::lease::Lease;
 use crate::negotiation::provider::{Provider, Refusal};
 use crate::negotiation::queueing::QueueTerms;
 use crate::negotiation::volumes::HostKey;
-use crate::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;

@@ -7,7 +7,7 @@ use crate::negotiation::amount::{elapsed_in_words, price_in_words, total_of};
 use crate::negotiation::booking::{BookedPeriod, Booking, BookingOrder, BookingQuery};
 use crate::negotiation::cost::amount_in_words;
 use crate::negotiation::provider::Provider;
-use crate::time::{Now, Timestamp};
+use consensus_base::time::{Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Firmness;
@@ -386,14 +386,12 @@ impl Provider {
     }
 
     /// The servers that could replace one of a booking's.
-    #[doc(hidden)]
     pub fn spare_servers(&self, now: Now, booking: &Booking) -> Vec<u32> {
         let Some(place) = self.place_of(&booking.pool, &booking.class) else { return Vec::new() };
         self.availability(now, place).free(booking.from().max(now.wall), booking.until()).collect()
     }
 
     /// The number of a booking's servers that its tasks cannot use now.
-    #[doc(hidden)]
     pub fn missing_servers(&self, now: Now, booking: &Booking) -> usize {
         let Some(place) = self.place_of(&booking.pool, &booking.class) else { return booking.servers.len() };
 

@@ -13,7 +13,7 @@ use crate::negotiation::provider::lease::Lease;
 use crate::negotiation::queueing::QueueTerms;
 use crate::negotiation::share::cost;
 use crate::negotiation::target::Target;
-use crate::time::{Monotonic, Now, Timestamp};
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::TaskId;
 use cpi::resource::Quantity;
 

@@ -4,7 +4,7 @@ use super::Place;
 use crate::negotiation::booking::Booking;
 use crate::negotiation::booking_terms::{BookingTerms, CancellationTerms};
 use crate::negotiation::provider::Provider;
-use crate::time::{Now, Timestamp};
+use consensus_base::time::{Now, Timestamp};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, PoolSpec, ServerClass};
@@ -16,13 +16,11 @@ impl Provider {
     }
 
     /// The terms on which other regions book a pool.
-    #[doc(hidden)]
     pub fn booking_terms(&self, pool: &str) -> BookingTerms {
         self.details.get(pool).and_then(|details| details.booking_terms).unwrap_or(self.calendar.default_terms)
     }
 
     /// Whether other regions could book a pool at all, if its terms allowed it.
-    #[doc(hidden)]
     pub fn is_bookable(&self, pool: &PoolSpec) -> bool {
         let is_own_only = self.config.provider.own_only_pools.contains_key(&pool.name)
             || self.restrictions.own_only_pools.contains_key(&pool.name);
@@ -30,7 +28,6 @@ impl Provider {
     }
 
     /// Whether another region could book servers of a pool, and pay nothing.
-    #[doc(hidden)]
     pub fn can_be_blocked_for_free(&self, pool: &PoolSpec) -> bool {
         let terms = self.booking_terms(&pool.name);
         let is_free = |class: &ServerClass| {
@@ -79,7 +76,6 @@ impl Provider {
 
     /// The number of a booking's servers that are not charged now. One that takes no new work is still in service while
     /// a task of the booking runs on it.
-    #[doc(hidden)]
     pub fn unserved_servers(&self, now: Now, booking: &Booking) -> usize {
         let Some(place) = self.place_of(&booking.pool, &booking.class) else { return booking.servers.len() };
 

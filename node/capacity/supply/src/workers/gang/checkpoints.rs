@@ -7,7 +7,7 @@ use adapter_contract::job::CheckpointFound;
 use adapter_files::checkpoint::gang::{CombineError, combine_saves, note_restored};
 use cpi::reason::ReasonCode;
 use futures::future::join_all;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::path::PathBuf;
 
 /// The file that keeps the task's `checkpoint.every` across a restart of the node, and the value without it.

@@ -4,12 +4,12 @@ use super::Gang;
 use super::journal::{is_provisional, staging_journal};
 use crate::workers::{Worker, Workers};
 use adapter_contract::contract::{Adapter as _, AdapterError, RunEnd, RunEvent, RunKey, RunState, RunStatus};
-use adapter_contract::internal::{judged_end, steady_ms};
 use adapter_contract::sync::lock;
-use consensus_gang::internal::{Coordinator, EndCause, RankReport, Stage, Verdict};
+use adapter_contract::{judged_end, steady_ms};
+use consensus_gang::{Coordinator, EndCause, RankReport, Stage, Verdict};
 use cpi::reason::ReasonCode;
 use futures::future::join_all;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -326,7 +326,7 @@ impl Workers {
 mod tests {
     use super::*;
     use adapter_contract::contract::without_program;
-    use consensus_gang::internal::{Journal, Policy};
+    use consensus_gang::{Journal, Policy};
 
     fn crashed(wall_ms: u64) -> RunState {
         let mut end = without_program(ReasonCode::ExitNonzero.into());

@@ -2,12 +2,12 @@
 
 use crate::workers::Workers;
 use adapter_contract::contract::{RunKey, RunRequest};
-use adapter_contract::internal::{gang_policy, steady_ms};
 use adapter_contract::job::RunOptions;
 use adapter_contract::sync::lock;
 use adapter_contract::vault::replace_file;
-use consensus_gang::internal::{Coordinator, Journal, Policy, RankReport};
-use node_telemetry::internal::spawn_blocking;
+use adapter_contract::{gang_policy, steady_ms};
+use consensus_gang::{Coordinator, Journal, Policy, RankReport};
+use node_telemetry::spawn::spawn_blocking;
 use std::path::PathBuf;
 
 const JOURNAL_FILE: &str = "journal.json";

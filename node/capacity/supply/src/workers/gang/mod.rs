@@ -16,15 +16,15 @@ use adapter_contract::contract::{
     Adapter as _, AdapterError, LogStream, RunEnd, RunEvent, RunKey, RunRequest, RunState, RunStatus, Usage,
 };
 use adapter_contract::gang::{OWN_ADDRESS_VARIABLE, specialize};
-use adapter_contract::internal::{CHOSEN_ADDRESS_VARIABLE, SHARED_FOLDER_VARIABLE, shares_checkpoint};
 use adapter_contract::job::RunOptions;
 use adapter_contract::sync::lock;
+use adapter_contract::{CHOSEN_ADDRESS_VARIABLE, SHARED_FOLDER_VARIABLE, shares_checkpoint};
 use adapter_files::checkpoint::RESTORED_INPUT;
 use adapter_host::WORKER_POOL;
-use consensus_gang::internal::{Coordinator, Journal, Verdict};
+use consensus_gang::{Coordinator, Journal, Verdict};
 use cpi::reason::ReasonCode;
 use futures::future::join_all;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};

@@ -3,7 +3,7 @@
 use crate::workers::Workers;
 use adapter_contract::contract::{RunEnd, RunEvent, RunKey, RunState};
 use adapter_files::outputs::gang::combine;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::sync::{Arc, OnceLock};
 
 impl Workers {

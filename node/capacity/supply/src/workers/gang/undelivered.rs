@@ -47,8 +47,8 @@ impl Gang {
 mod tests {
     use super::*;
     use adapter_contract::contract::{RunEnd, RunState, without_program};
-    use adapter_contract::internal::steady_ms;
-    use consensus_gang::internal::{Coordinator, Journal, Policy};
+    use adapter_contract::steady_ms;
+    use consensus_gang::{Coordinator, Journal, Policy};
     use cpi::reason::ReasonCode;
 
     const HOUR_S: u64 = 3600;

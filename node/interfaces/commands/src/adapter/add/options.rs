@@ -61,7 +61,7 @@ pub struct Options {
 }
 
 fn name(text: &str) -> Result<String, String> {
-    let name = adapter_contract::internal::is_name(text).then(|| text.to_owned());
+    let name = adapter_contract::is_name(text).then(|| text.to_owned());
     name.ok_or_else(|| "expected 1 to 32 lower-case letters, digits and hyphens".to_owned())
 }
 

@@ -2,8 +2,8 @@
 
 use super::Figures;
 use crate::budgets::Budgets;
+use consensus_base::time::Timestamp;
 use consensus_billing::prepaid::{Account, Holder, Level};
-use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use node_api::billing::prepaid::{PrepaidView, VoucherView};
 use node_api::time::rfc3339;

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::negotiation::copies::{COPIED_BYTES_MAX, Copies, results_to_copy};
+use consensus_base::time::Timestamp;
 use consensus_core::custody::{CustodyRecord, EndMark};
 use consensus_core::negotiation::{FileRef, Record, TaskRecord};
-use consensus_core::time::Timestamp;
 use consensus_store::RecordBatch;
 use cpi::ids::ContentDigest;
 use cpi::reason::Reason;

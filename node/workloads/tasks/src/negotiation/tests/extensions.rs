@@ -1,9 +1,9 @@
 //! Extensions and signed statements, on the wire and on disk.
 
 use super::*;
+use consensus_base::time::Timestamp;
 use consensus_core::extension::{Extended, Extensions, Tag};
 use consensus_core::negotiation::{Attempt, Message, PlanRequest, TaskState, seal_frames};
-use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, PlanId};
 
 const UNKNOWN: Tag<u64> = Tag::optional(9_000);

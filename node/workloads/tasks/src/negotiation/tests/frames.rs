@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::negotiation::outgoing::FrameSigner;
-use consensus_core::codec;
-use consensus_core::envelope::{Envelope, StatementKind};
+use consensus_base::codec;
+use consensus_base::envelope::{Envelope, StatementKind};
 use consensus_core::negotiation::{
     Ask, AskMode, Attempt, ChipNeed, FileRef, Limits, Message, Target, open_frame, seal_frames,
 };

@@ -60,9 +60,9 @@ async fn resuming_from_another_nodes_index_is_an_error() {
 /// counts.
 #[test]
 fn events_recorded_by_a_partitioned_origin_are_discarded() {
+    use consensus_base::time::Timestamp;
     use consensus_core::custody::CustodyRecord;
     use consensus_core::negotiation::{Actor, EventKind, Record, TaskEvent, TaskRecord};
-    use consensus_core::time::Timestamp;
     use consensus_store::RecordBatch;
     let dir = tempfile::tempdir().unwrap();
     let read_model = TaskReadModel::new(TaskRecords::new(Records::open(dir.path()).unwrap()));
@@ -127,9 +127,9 @@ fn events_recorded_by_a_partitioned_origin_are_discarded() {
 
 #[test]
 fn ended_runs_survive_a_restart_and_are_removed_with_the_task() {
+    use consensus_base::time::Timestamp;
     use consensus_core::custody::{Binding, CustodyRecord, EndMark};
     use consensus_core::negotiation::{EndedRun, Record, Target, TaskRecord};
-    use consensus_core::time::Timestamp;
     use consensus_store::RecordBatch;
     use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId};
     let dir = tempfile::tempdir().unwrap();
@@ -251,9 +251,9 @@ async fn retention_unpins_files_first_and_removes_the_task_later() {
 #[test]
 fn copies_of_other_origins_have_a_limit_of_their_own() {
     use crate::service::retention::{TaskRetention, sweep};
+    use consensus_base::time::Timestamp;
     use consensus_core::custody::CustodyRecord;
     use consensus_core::negotiation::{Record, TaskRecord};
-    use consensus_core::time::Timestamp;
     let dir = tempfile::tempdir().unwrap();
     let read_model = TaskReadModel::new(TaskRecords::new(Records::open(&dir.path().join("records")).unwrap()));
     // The two oldest tasks are this origin's.
@@ -276,9 +276,9 @@ fn copies_of_other_origins_have_a_limit_of_their_own() {
 fn an_element_with_outputs_is_kept_until_the_results_of_its_array_expire() {
     use crate::deferred::{DeferredTask, Row};
     use crate::service::retention::{TaskRetention, sweep};
+    use consensus_base::time::Timestamp;
     use consensus_core::custody::{CustodyRecord, EndMark};
     use consensus_core::negotiation::{FileRef, Record, RunOutcome, TaskRecord};
-    use consensus_core::time::Timestamp;
     let dir = tempfile::tempdir().unwrap();
     let read_model = TaskReadModel::new(TaskRecords::new(Records::open(&dir.path().join("records")).unwrap()));
     let (Submission { need, document, principal, .. }, at) = (submission(1), Timestamp(0));
@@ -323,9 +323,9 @@ fn an_element_with_outputs_is_kept_until_the_results_of_its_array_expire() {
 #[test]
 fn a_search_finds_the_same_after_a_restart_and_after_an_earlier_release_ran() {
     use crate::negotiation::labels::Labels;
+    use consensus_base::time::Timestamp;
     use consensus_core::custody::CustodyRecord;
     use consensus_core::negotiation::{Record, TaskRecord};
-    use consensus_core::time::Timestamp;
     use consensus_store::RecordBatch;
     use cpi::ids::TaskId;
     use node_storage::tables::TASK_LABELS;
@@ -380,9 +380,9 @@ fn a_search_finds_the_same_after_a_restart_and_after_an_earlier_release_ran() {
 /// A range would be one change, however many rows it covers.
 #[test]
 fn an_ended_task_is_removed_row_by_row() {
+    use consensus_base::time::Timestamp;
     use consensus_core::custody::CustodyRecord;
     use consensus_core::negotiation::{Actor, EventKind, Record, TaskEvent, TaskRecord};
-    use consensus_core::time::Timestamp;
     use consensus_store::RecordBatch;
     let dir = tempfile::tempdir().unwrap();
     let tasks = TaskRecords::new(Records::open(dir.path()).unwrap());

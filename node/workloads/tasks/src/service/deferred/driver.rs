@@ -14,7 +14,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
 use cpi::task::{TaskDocument, path_warnings};
 use node_api::access::Owner;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;

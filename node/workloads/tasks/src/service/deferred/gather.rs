@@ -11,7 +11,7 @@ use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::reads;
 use node_artifacts::{ArtifactStore, PutError};
 use node_storage::encrypted::content::Content;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::{Component, Path, PathBuf};

@@ -17,7 +17,6 @@ use tokio::sync::{Mutex, MutexGuard};
 static PROMOTING: Mutex<()> = Mutex::const_new(());
 
 /// The datasets that checking a template is about to create. Dropping this keeps them.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct Promotions {
     project: String,
@@ -32,7 +31,6 @@ impl TaskService {
     }
 
     /// Stores a manifest of one output of a task of `project`, or of all if `output` is empty. It is not pinned.
-    #[doc(hidden)]
     pub async fn result_folder(&self, project: &str, task: &str, output: &str) -> Result<ResultFolder, TaskError> {
         let id = self.resolve_in(project, task).await?;
         let view = self.get(id)?;
@@ -87,7 +85,6 @@ impl TaskService {
     }
 
     /// Call this before [`Self::check_template`], and [`Self::undo_promotions`] if the request is refused at any step.
-    #[doc(hidden)]
     pub async fn begin_promotions(&self, project: &str, spec: &TaskDocument) -> Promotions {
         if spec.job.task_inputs.is_empty() {
             return Promotions::default();
@@ -107,7 +104,6 @@ impl TaskService {
     }
 
     /// Deletes the datasets that were made for a refused request. The tasks keep their results.
-    #[doc(hidden)]
     pub async fn undo_promotions(&self, promotions: Promotions) {
         let Ok(catalogue) = self.catalogue() else { return };
         for dataset in &promotions.datasets {

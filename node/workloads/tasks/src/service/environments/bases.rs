@@ -2,7 +2,7 @@
 
 use super::invalid;
 use crate::service::TaskError;
-use consensus_core::internal::SuitableClass;
+use consensus_core::negotiation::SuitableClass;
 use cpi::ids::RegionName;
 use cpi::resource::ChipModel;
 use cpi::task::TaskDocument;

@@ -12,7 +12,7 @@ use cpi::task::{TaskDocument, is_variable_name};
 use node_api::access::Owner;
 use node_storage::gate::{self, Action};
 use node_storage::{Table, tables};
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};

@@ -27,10 +27,9 @@ use super::submit::AcceptedTask;
 use super::{NewTask, TaskError, TaskService, now_ms, time_of_id};
 use bases::Base;
 use builds::{Build, BuildState};
+use consensus_base::time::Timestamp;
 use consensus_core::admission::TaskKind;
-use consensus_core::internal::SuitableClass;
-use consensus_core::negotiation::TaskState;
-use consensus_core::time::Timestamp;
+use consensus_core::negotiation::{SuitableClass, TaskState};
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{ARRAY_INDEX_VARIABLE, EnvironmentStage, ResolvedEnvironment};
@@ -256,7 +255,6 @@ impl TaskService {
     }
 
     /// The build that a task has waited for, if that has failed.
-    #[doc(hidden)]
     pub fn failed_build(&self, task: TaskId) -> Option<TaskView> {
         let build = self.deferred().read(task, |task| task.build)??;
         let state = self.read_model().state(build).ok()??;

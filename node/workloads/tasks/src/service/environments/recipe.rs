@@ -4,7 +4,7 @@ use super::bases::Base;
 use super::invalid;
 use crate::service::TaskError;
 use crate::service::datasets::restrictions_of;
-use consensus_core::internal::SuitableClass;
+use consensus_core::negotiation::SuitableClass;
 use cpi::ids::ContentDigest;
 use cpi::resource::GIB;
 use cpi::task::job::{

@@ -1,4 +1,4 @@
-//! Which other regions have something of this origin's ended tasks, and its removal from there. This is no API.
+//! Which other regions have something of this origin's ended tasks, and its removal from there.
 //!
 //! ```text
 //! custody records, stays --> holdings --a policy's cascade--> stored removals --`sender`--> `receiver` at each region
@@ -24,10 +24,10 @@ use node_api::access::Owner;
 use node_api::problem::ApiError;
 use node_api::time::now_ms;
 use node_artifacts::Deletion;
-use node_dependencies::internal::{Dependencies, Holding, Kind, Presence, unreadable};
-use node_storage::internal::restore;
+use node_dependencies::{Dependencies, Holding, Kind, Presence, unreadable};
+use node_storage::restore;
 use node_telemetry::background;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,7 +103,6 @@ async fn pause_after(began: Instant) {
 
 impl TaskService {
     /// Serves and sends removals, continues the cascades of policies, and applies the marks that a restore has returned.
-    #[doc(hidden)]
     pub fn keep_holdings(self: &Arc<Self>, record: Arc<Dependencies>, stop: &CancellationToken) {
         self.serve_removals();
 

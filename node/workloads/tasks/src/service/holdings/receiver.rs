@@ -5,7 +5,7 @@ use crate::service::TaskService;
 use crate::service::storage::{delete_copies, uploads};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_mesh::Endpoint;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;

@@ -17,7 +17,8 @@ use node_api::storage::PurgeView;
 use node_api::time::now_ms;
 use node_artifacts::ArtifactFetcher;
 use node_mesh::CallError;
-use node_storage::internal::gate::{self, Action};
+use node_storage::gate;
+use node_storage::gate::Action;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -41,7 +42,6 @@ enum Progress {
 
 impl TaskService {
     /// Finds those of `members` that cannot purge their copies now.
-    #[doc(hidden)]
     pub async fn purge_view(&self, mut members: BTreeSet<MemberId>) -> PurgeView {
         let mesh = &self.parts.mesh;
         members.remove(&mesh.me());

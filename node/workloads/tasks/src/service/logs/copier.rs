@@ -15,7 +15,7 @@ use futures::StreamExt as _;
 use node_api::tasks::{LogPiece, LogSizes};
 use node_artifacts::PinOwner;
 use node_runs::logs::CHUNK_BYTES_MAX;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -237,7 +237,6 @@ impl TaskService {
     }
 
     /// The open tasks of this origin that have a volume.
-    #[doc(hidden)]
     pub fn users_of_volume(&self, volume: TaskId) -> Result<Vec<TaskId>, TaskError> {
         let mut users = Vec::new();
         for task in self.read_model().tasks_before(|state| !state.is_ended(), None, usize::MAX)? {
@@ -267,7 +266,6 @@ impl TaskService {
     }
 
     /// Waits until no task with a volume is being submitted, and keeps it so. Hold it to lift a volume's restrictions.
-    #[doc(hidden)]
     pub async fn lock_volume_restrictions(&self) -> OwnedRwLockWriteGuard<()> {
         Arc::clone(&self.volume_lock).write_owned().await
     }

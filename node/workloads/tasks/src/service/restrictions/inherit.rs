@@ -34,7 +34,6 @@ impl TaskService {
     }
 
     /// What binds the outputs, logs and checkpoints of a task, or of all elements of an array.
-    #[doc(hidden)]
     pub fn result_restrictions(&self, id: TaskId) -> Result<Restrictions, TaskError> {
         let array = self.deferred().read_parent(id, |array, _| array.row.id);
         for lifted in [Some(id), array].into_iter().flatten() {
@@ -169,7 +168,6 @@ impl TaskService {
     }
 
     /// What binds stored content that is named only by its digests: the results of tasks, and the files of datasets.
-    #[doc(hidden)]
     pub fn content_restrictions(&self, digests: &[ContentDigest]) -> Result<Restrictions, TaskError> {
         let store = &self.parts.store;
         let mut copies = store.containers(digests);

@@ -8,7 +8,7 @@ use cpi::ids::{ContentDigest, MemberId};
 use cpi::residency::is_area;
 use node_api::places::{LIST_MAX, ProjectPolicy, ProjectPolicyView};
 use node_api::problem::{ApiError, FieldError};
-use node_dependencies::internal::{Dependencies, Holding, Id, Kind};
+use node_dependencies::{Dependencies, Holding, Id, Kind};
 
 const OUTSIDE_MAX: usize = 100;
 
@@ -49,14 +49,12 @@ impl TaskService {
     }
 
     /// Whether the policy of `project` allows this region as a provider.
-    #[doc(hidden)]
     pub fn may_run_here(&self, project: &str) -> Result<bool, ApiError> {
         let policy = Policy::of(self.store_of_records(), &self.parts.members, project)?;
         Ok(policy.allows_provider(self.parts.mesh.me()))
     }
 
     /// Stands for `name` at other regions, which cannot find the name from it. It changes with this region's keys.
-    #[doc(hidden)]
     pub fn pseudonym(&self, name: &str) -> String {
         // The input has a fixed length, so a prefixed key is enough.
         let name = ContentDigest::of(name.as_bytes());

@@ -7,7 +7,7 @@ use crate::service::{TaskService, origin_of_id};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::Reason;
 use node_api::audit::{AuditEntry, AuditOutcome};
-use node_api::time::internal::timestamp;
+use node_api::time::timestamp;
 use node_http::audit::AuditLog;
 use node_mesh::{CallError, Endpoint};
 use node_storage::{Table, tables};
@@ -42,7 +42,6 @@ fn printable(text: &str) -> String {
 
 impl TaskService {
     /// Reports the reads in `log` and accepts other members' reports, until `stop`.
-    #[doc(hidden)]
     pub fn report_reads(self: &Arc<Self>, log: AuditLog, stop: &CancellationToken) {
         let mut reads = log.observe_reads();
         let this = Arc::clone(self);

@@ -18,8 +18,9 @@ use futures::StreamExt as _;
 use node_alerts::{Alerts, NewAlert};
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
-use node_dependencies::internal::{Dependencies, Holding};
-use node_storage::internal::gate::{self, Action};
+use node_dependencies::{Dependencies, Holding};
+use node_storage::gate;
+use node_storage::gate::Action;
 
 /// The most tasks that a message names.
 const NAMED_MAX: usize = 10;

@@ -32,7 +32,6 @@ use std::sync::Arc;
 use tokio::sync::{OwnedMutexGuard, broadcast};
 
 /// A request to submit a task.
-#[doc(hidden)]
 pub struct NewTask {
     pub(crate) principal: String,
     pub(crate) kind: TaskKind,
@@ -115,7 +114,6 @@ pub(super) struct Placement {
 
 impl TaskService {
     /// Submits a task, and returns once it is on disk.
-    #[doc(hidden)]
     pub async fn submit_task(self: &Arc<Self>, new: NewTask) -> Result<Submitted, TaskError> {
         if let Some(key) = &new.idempotency_key {
             self.check_key(key)?;
@@ -146,7 +144,6 @@ impl TaskService {
     }
 
     /// Submits a probe that may run only at `pin`. Custodians see idempotency keys, so it gets one like the CLI's.
-    #[doc(hidden)]
     pub async fn submit_probe(&self, principal: &str, spec: TaskDocument, pin: Pin) -> Result<TaskId, TaskError> {
         let key = format!("origin:{}:{}", self.parts.mesh.me(), TraceId::random());
         let probe = NewTask { pin: Some(pin), ..NewTask::new(principal, TaskKind::Probe, spec) };

@@ -1,7 +1,7 @@
 //! A task's samples in bounded space: the latest ones as they are, and all of them in periods whose length doubles.
 
 use adapter_contract::usage::{ChipSample, Sample};
-use consensus_core::time::Timestamp;
+use consensus_base::time::Timestamp;
 use cpi::ids::Fence;
 use node_api::tasks::usage::UsagePoint;
 use node_api::time::rfc3339;

@@ -1,0 +1,7 @@
+//! What all state machines share: the binary codec, signed envelopes, time, and two containers.
+
+pub mod codec;
+pub mod envelope;
+pub mod shared;
+pub mod table;
+pub mod time;

@@ -1,0 +1,1 @@
+//! A package needs one target. See `Cargo.toml` for what this package is for.
