@@ -17,7 +17,6 @@
 //! `before_stop` hooks, while the API, the mesh and the drivers still work. Runs continue under their supervisors.
 
 mod abandoned_runs;
-mod compat;
 pub(crate) mod dictionary;
 pub(crate) mod features;
 pub mod gossip;
@@ -32,7 +31,6 @@ mod standby;
 mod systemd;
 mod tickets;
 
-pub use compat::run;
 pub use logging::start_tracing;
 pub use node_storage::folder::{DataFolder, FolderError};
 pub(crate) use parts::version;
@@ -50,7 +48,7 @@ use node_api::time::timestamp;
 use node_billing::budgets::StoredBudgets;
 use node_billing::tariffs::StoredTariffs;
 use node_clock::Clock;
-use node_config::internal::Config;
+use node_config::Config;
 use node_http::server::HttpServer;
 use node_http::state::ReadinessCheck;
 use node_http::state::{AppState, Services};
@@ -202,7 +200,7 @@ impl LateHandlers {
 
 impl Node {
     /// Starts all parts in dependency order. A node of a pair has locked its folder and opened its part before.
-    async fn start_with(config: Config, paired: Option<(Arc<DataFolder>, Standby)>) -> anyhow::Result<Self> {
+    async fn start(config: Config, paired: Option<(Arc<DataFolder>, Standby)>) -> anyhow::Result<Self> {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let supervisor = Supervisor::new(stop.clone(), tasks.clone());
         let start = Self::start_supervised(config, paired, supervisor.clone(), stop, tasks);
@@ -230,7 +228,7 @@ impl Node {
         let clock = open_clock(&folder);
         node_membership::recovery::finish(folder.path()).context("installing the replacement registry")?;
         if folder.path().join(node_http::audit::RESTORE_MARKER).exists()
-            && let Err(error) = Box::pin(node_membership::follow_recoveries(&config.released())).await
+            && let Err(error) = Box::pin(node_membership::follow_recoveries(&config)).await
         {
             tracing::warn!(%error, "failed to follow the registry into a later epoch");
         }
@@ -370,7 +368,7 @@ fn open_clock(folder: &DataFolder) -> Clock {
 
 fn open_folder(config: &Config) -> anyhow::Result<(Arc<DataFolder>, Standby)> {
     let folder = Arc::new(DataFolder::open(&config.data.dir)?);
-    Ok((folder, Standby::open(&config.released(), &config.standby, parts::version())?))
+    Ok((folder, Standby::open(config, parts::version())?))
 }
 
 /// Starts the listener for services without a model, if one is configured.
@@ -493,10 +491,10 @@ fn shown_certificate(config: &Config, http: &HttpServer, stop: &CancellationToke
 }
 
 /// Runs a node until SIGTERM or SIGINT, or until it must restart.
-pub(crate) async fn run_with(config: Config) -> anyhow::Result<Ended> {
+pub async fn run(config: Config) -> anyhow::Result<Ended> {
     let mut signals = parts::ShutdownSignals::new()?;
     let mut paired = None;
-    if Standby::is_paired(&config.released())? {
+    if Standby::is_paired(&config)? {
         let disk = DiskSpace::new(&config.data.dir, config.data.free_bytes_min);
         Ballast::new(&config.data.dir, config.data.ballast_bytes, disk).look();
         let (folder, standby) = open_folder(&config)?;
@@ -518,7 +516,7 @@ pub(crate) async fn run_with(config: Config) -> anyhow::Result<Ended> {
         }
     };
     let started = tokio::select! {
-        node = systemd::notify_after(Box::pin(Node::start_with(config, paired))) => node,
+        node = systemd::notify_after(Box::pin(Node::start(config, paired))) => node,
         () = demoted => Err(anyhow::anyhow!("the other node has taken over")),
         signal = signals.stopped_by() => {
             tracing::info!(signal, "received shutdown signal during startup");

@@ -6,7 +6,7 @@
 use adapter_builtin::local::LocalAdapter;
 use adapter_contract::contract::{Adapter as _, RunState};
 use adapter_contract::run_key::key_of;
-use node_config::internal::Config;
+use node_config::Config;
 use node_standby::Standby;
 use std::time::{Duration, Instant};
 

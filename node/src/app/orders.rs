@@ -1,7 +1,7 @@
 //! Opens the work orders, which the manual backend needs before placement starts.
 
 use consensus_store::Records;
-use node_config::internal::Config;
+use node_config::Config;
 use node_orders::{OpenError, Orders, OrdersParts};
 use node_supply::plugins::Plugins;
 use std::sync::Arc;

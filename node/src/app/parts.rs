@@ -9,7 +9,7 @@ use consensus_registry::internal::Command;
 use consensus_registry::propose_error::ProposeError;
 use cpi::ids::MemberId;
 use node_api::system::Check;
-use node_config::internal::Config;
+use node_config::Config;
 use node_http::state::ReadinessCheck;
 use node_identity::Signer;
 use node_membership::join::{Membership, RosterSeed};
@@ -149,7 +149,7 @@ pub(super) async fn renew_raft_id(
     // restore of the same backup may have voted with. Giving up that one too yields an id that was never used.
     let current = tokio::select! {
         current = replace_raft_id(membership.raft_id, signer, transport, &others) => current?,
-        never = Box::pin(reclaim_transport_key(Witness::new(config.released()))) => match never {},
+        never = Box::pin(reclaim_transport_key(Witness::new(config.clone()))) => match never {},
     };
     replace_raft_id(current, signer, transport, &others).await
 }

@@ -22,8 +22,7 @@ use ed25519_dalek::SigningKey;
 use node_api::workers::WORKERS_BACKEND;
 use node_artifacts::port::Artifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, Engine, Retention};
-use node_config::internal::Config;
-use node_config::{AwardMode, NegotiationSection, NodeConfig};
+use node_config::{AwardMode, Config, NegotiationSection};
 use node_credit::EvidenceQueue;
 use node_datasets::{DatasetParts, Datasets};
 use node_intake::RestoreError;
@@ -100,7 +99,7 @@ pub enum StartPlacementError {
 /// The dependencies of `Placement`.
 pub struct PlacementParts {
     /// The node's configuration.
-    pub config: NodeConfig,
+    pub config: Config,
     /// This member.
     pub me: MemberId,
     /// Its federation.
@@ -182,37 +181,28 @@ impl Placement {
         Scheduling::new(policy, SchedulingParts { negotiation, input_bytes_max: self.input_bytes_max.clone(), members })
     }
 
-    /// Like [`Self::start`], and reports leases and tasks to `observer`. The negotiator starts with `settings`.
-    /// `config` is the complete form of `parts.config`.
-    pub(crate) async fn start_observed(
+    /// Starts all parts and spawns their background tasks. Leases and tasks are reported to `observer`, and the
+    /// negotiator starts with `settings`.
+    pub(crate) async fn start(
         parts: PlacementParts,
-        config: &Config,
         observer: Option<Arc<dyn RunObserver>>,
         mut settings: Vec<Input>,
     ) -> Result<Self, StartPlacementError> {
-        let PlacementParts { me, mesh, stop, .. } = &parts;
+        let PlacementParts { config, me, mesh, stop, .. } = &parts;
 
         // Backends resolve the models in their configuration when they open.
         adapter_contract::dictionary::activate((parts.dictionary)());
 
-        let backends = Backends::new(parts.config.pools.clone());
+        let backends = Backends::new(config.pool_specs());
         backends.offer(Models::features(&config.models));
         backends.add_folder_source(Arc::new(node_volumes::Mounts::new(parts.records.clone())));
         let (dictionary, owner) = (Arc::clone(&parts.dictionary), owner_of(parts.federation, *me));
-        let for_workers = config.local_sandbox().into();
-        let plugins =
-            Plugins::open_with(&parts.config, parts.records.clone(), dictionary, backends.clone(), owner, for_workers)
-                .await?;
-        plugins.require_chips_by_config(config.pool_names(|pool| pool.require_chips));
-        plugins.set_software_by_config(config.pool_software());
+        let plugins = Plugins::open(config, parts.records.clone(), dictionary, backends.clone(), owner).await?;
         backends.set_mirrors(config.environments.variables());
         backends.set_build_proxy(config.environments.proxy_variables(|name| std::env::var(name).ok()));
-        plugins.allow_root(config.pool_names(|pool| pool.allow_root)).await;
         let orders = super::orders::open(config, &parts.records, &plugins)?;
         let manual = node_orders::backend::Manual::install(orders.clone(), &plugins);
         plugins.set_supervisor(parts.supervisor_exe.clone()).await;
-        plugins.set_local_devices(config.adapters.local.devices.clone()).await;
-        plugins.set_local_sandbox(config.local_sandbox()).await;
         node_intake::restore(&parts.records, &plugins).await.map_err(|error| match error {
             RestoreError::Backend(StoredPoolsError::Local(error)) => StartPlacementError::Local(error),
             error => StartPlacementError::Pools(error),

@@ -7,7 +7,7 @@ use consensus_core::negotiation::LeasePhase;
 use futures::FutureExt as _;
 use node_alerts::{Alerts, Fault};
 use node_api::system::Check;
-use node_config::internal::Config;
+use node_config::Config;
 use node_http::state::ReadinessCheck;
 use node_standby::{Addresses, Region, Standby};
 use node_telemetry::background;
@@ -70,8 +70,7 @@ pub(super) async fn until_active(config: &Config, standby: &Standby) -> anyhow::
     standby.set_http_address(http.address());
     let own_host = standby.subscribe().borrow().hosts.first().cloned();
     if let Some(host) = own_host.filter(|_| standby.is_demoted()) {
-        node_supply::plugins::serve_added_gateway_at(&config.released(), &host)
-            .context("recording this machine's host")?;
+        node_supply::plugins::serve_added_gateway_at(config, &host).context("recording this machine's host")?;
     }
     let published = publish(config, &http, Vec::new(), shown_certificate(config, &http, &stop)?)?;
     tracing::info!(region = %config.region.name, http = http.url(), role = standby.status().role, "the node is waiting");

@@ -1,7 +1,7 @@
 //! Starts the listener for tickets, if there is one, and gives the ticket service this node's public endpoint.
 
 use anyhow::Context as _;
-use node_config::internal::Config;
+use node_config::Config;
 use node_http::server::HttpServer;
 use node_http::state::AppState;
 use node_http::ticket_listener;

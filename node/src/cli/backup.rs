@@ -11,7 +11,7 @@ use node_backup::{
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
 use node_cli::{Context, Reply};
-use node_config::internal::Config;
+use node_config::Config;
 use node_storage::folder::DataFolder;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -123,7 +123,7 @@ pub async fn backup(arguments: BackupArgs, context: &Context) -> Result<Exit, Cl
     let summary = match &arguments.config {
         None => online(&arguments, context).await?,
         Some(file) => {
-            let config = node_config::internal::load(Some(file), &arguments.set)?.config;
+            let config = node_config::load(Some(file), &arguments.set)?.config;
             if NodeFile::read(&config.node_file()).is_ok_and(|node| node.is_alive()) {
                 online(&arguments, &context.on(&config.data.dir)).await?
             } else {
@@ -317,7 +317,7 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
         from_backup = Some(partial);
     }
     let source = from_backup.as_ref().map_or(config_file.as_path(), |partial| partial.path());
-    let config = node_config::internal::load(Some(source), &arguments.set)?.config;
+    let config = node_config::load(Some(source), &arguments.set)?.config;
     if context.selected_data_dir().is_some_and(|selected| selected != config.data.dir) {
         context.output.say(format!(
             "warning: --data-dir is ignored, and the restore goes to {}; name another folder with --set data.dir=DIR",
@@ -325,7 +325,7 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
         ));
     }
 
-    let restored = backup.rewinding(arguments.rewind).restore(&config.released()).map_err(failed)?;
+    let restored = backup.rewinding(arguments.rewind).restore(&config).map_err(failed)?;
     if let Some(partial) = from_backup {
         let owner = config.data.dir.metadata().with_context(cannot_write)?;
         std::os::unix::fs::fchown(partial.as_file(), Some(std::os::unix::fs::MetadataExt::uid(&owner)), None)

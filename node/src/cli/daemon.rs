@@ -12,8 +12,7 @@ pub(crate) use node_api::time::now;
 use node_cli::Context;
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
-use node_config::NodeConfig;
-use node_config::internal::{Config, Loaded};
+use node_config::{Config, Loaded};
 use node_membership::join::{
     Founding, InitError, InvitationError, JoinError, JoinProgress, Joiner, found_with_approvals, join as join_by_token,
 };
@@ -108,18 +107,13 @@ pub struct JoinArgs {
 
 impl NodeArgs {
     /// Loads and validates the configuration.
-    pub fn load(&self) -> Result<NodeConfig, CliError> {
-        Ok(self.load_all()?.config.released())
-    }
-
-    /// Like `load`, with the keys that [`NodeConfig`] has no field for.
-    pub(super) fn load_all(&self) -> Result<Loaded, CliError> {
-        Ok(node_config::internal::load(self.config.as_deref(), &self.set)?)
+    pub(super) fn load(&self) -> Result<Loaded, CliError> {
+        Ok(node_config::load(self.config.as_deref(), &self.set)?)
     }
 
     /// Like `load`, and refuses a country that is not the city's, because admission fixes it in the registry.
     fn load_for_admission(&self) -> Result<Config, CliError> {
-        let loaded = self.load_all()?;
+        let loaded = self.load()?;
         match loaded.country_problem() {
             Some(problem) => Err(node_config::ConfigError::Refused { problems: vec![problem] }.into()),
             None => Ok(loaded.config),
@@ -144,7 +138,7 @@ impl JoinArgs {
 
 /// Runs the node.
 pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
-    let loaded = arguments.load_all()?;
+    let loaded = arguments.load()?;
     let unchosen = unchosen_folder(&loaded);
     let mismatch = loaded.country_problem();
     let mut config = loaded.config;
@@ -165,7 +159,7 @@ pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
         runtime.worker_threads(config.node.worker_threads);
     }
     let runtime = runtime.enable_all().thread_name("causeway").build().context("starting the runtime")?;
-    let ended = runtime.block_on(app::run_with(config));
+    let ended = runtime.block_on(app::run(config));
     runtime.shutdown_timeout(Duration::from_secs(1));
     match ended? {
         Ended::Told => Ok(Exit::Ok),
@@ -334,7 +328,7 @@ mod tests {
         let notice_for = |flags: &[&str]| {
             let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
             let input = ConfigInput { file: None, env: Vec::new(), flags };
-            unchosen_folder(&node_config::internal::load_from(&input).expect("loads"))
+            unchosen_folder(&node_config::load_from(&input).expect("loads"))
         };
         let by_default = notice_for(&[]).expect("there is a notice");
         assert!(by_default.contains("/var/lib/causeway") && by_default.contains("--set data.dir="), "{by_default}");

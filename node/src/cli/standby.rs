@@ -45,11 +45,9 @@ pub(super) fn run(command: StandbyCommand, context: &Context) -> Result<Exit, Cl
 }
 
 fn join(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliError> {
-    let loaded = arguments.node.load_all()?;
-    let config = &loaded.config.released();
-    let section = &loaded.config.standby;
+    let config = &arguments.node.load()?.config;
     let admission = match (&arguments.from, arguments.token.as_deref(), arguments.token_file.as_deref()) {
-        (Some(address), ..) => Admission::unattended(address, section),
+        (Some(address), ..) => Admission::unattended(address, &config.standby),
         (None, Some(token), _) if token != "-" => Admission::invited(token),
         (None, _, file) => Admission::invited(&daemon::read_token(file.unwrap_or("-"))?),
     };
@@ -58,8 +56,7 @@ fn join(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliError> {
         Joined::Before
     } else {
         let _lock = DataFolder::open(&config.data.dir).map_err(daemon::folder)?;
-        node_standby::join::join((config, section), crate::app::version(), &admission, arguments.wait)
-            .map_err(failed)?
+        node_standby::join::join(config, crate::app::version(), &admission, arguments.wait).map_err(failed)?
     };
     let (folder, region) = (config.data.dir.display(), &config.region.name);
     context.output.say(match joined {

@@ -89,13 +89,13 @@ fn object_at<'a>(object: &'a mut Map<String, Value>, key: &str) -> Option<&'a mu
 
 #[cfg(test)]
 mod tests {
-    use crate::{ConfigError, ConfigInput, ConfigLoader, Detail, LoadedConfig};
+    use crate::{ConfigError, ConfigInput, Detail, Loaded, load_from};
     use serde_json::json;
 
-    fn load(text: &str) -> Result<LoadedConfig, ConfigError> {
+    fn load(text: &str) -> Result<Loaded, ConfigError> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), text).unwrap();
-        ConfigLoader::load_from(&ConfigInput { file: Some(file.path().to_owned()), env: Vec::new(), flags: Vec::new() })
+        load_from(&ConfigInput { file: Some(file.path().to_owned()), env: Vec::new(), flags: Vec::new() })
     }
 
     fn file(backend: &str, names: &str) -> String {

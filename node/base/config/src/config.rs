@@ -1,11 +1,10 @@
-//! The type that has every key.
+//! The configuration as a whole.
 
 use crate::adapters::AdaptersSection;
 use crate::apps::AppsSection;
 use crate::backup::BackupSection;
 use crate::bookings::BookingsSection;
 use crate::guests::GuestsSection;
-use crate::paths::paths;
 use crate::pool::Pool;
 use crate::sessions::SessionsSection;
 use crate::storage::StorageSection;
@@ -15,6 +14,7 @@ use crate::{
     PortalSection, ProbesSection, ProxySection, RateLimitsSection, RegionConfig, RegistryConfig, ServiceGatewaySection,
     StandbySection, TicketsSection, TracesSection, TransfersSection,
 };
+use cpi::resource::PoolSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -98,16 +98,23 @@ pub struct Config {
     pub source_file: Option<PathBuf>,
 }
 
-paths!(Config);
-
 impl Config {
     /// The names of the pools for which `condition` holds.
     pub fn pool_names(&self, condition: fn(&Pool) -> bool) -> BTreeSet<String> {
         self.pools.iter().filter(|pool| condition(pool)).map(|pool| pool.name.clone()).collect()
     }
 
-    /// All values. Its text is a configuration file.
-    pub fn to_table(&self) -> toml::Table {
+    /// The pools as plugins and peers see them.
+    pub fn pool_specs(&self) -> Vec<PoolSpec> {
+        self.pools.iter().map(Pool::spec).collect()
+    }
+
+    /// A configuration file with all values.
+    pub fn to_toml(&self) -> String {
+        self.to_table().to_string()
+    }
+
+    pub(crate) fn to_table(&self) -> toml::Table {
         toml::Table::try_from(self).expect("a configuration has only plain fields")
     }
 }

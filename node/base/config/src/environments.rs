@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn mirrors_become_variables() {
         let text = "[environments]\npypi_mirror = 'https://mirror.example/simple'\npython_mirror = 'off'";
-        let variables = load_file(text).unwrap().added_keys().environments.variables();
+        let variables = load_file(text).unwrap().config.environments.variables();
         assert_eq!(Vec::from_iter(variables.keys()), ["PIP_INDEX_URL", "UV_DEFAULT_INDEX", "UV_PYTHON_DOWNLOADS"]);
 
         let error = load_file("[environments]\nconda_mirror = 'mirror.example'").unwrap_err().to_string();
@@ -103,10 +103,10 @@ mod tests {
             ("http://own:3128", "http://node:3128", Some("http://own:3128")),
             ("off", "http://node:3128", None),
         ] {
-            let config = load_file(&format!("[environments]\nproxy = '{setting}'")).unwrap();
+            let loaded = load_file(&format!("[environments]\nproxy = '{setting}'")).unwrap();
             let variable = |name: &str| (name == "HTTPS_PROXY").then(|| of_node.to_owned());
 
-            let variables = config.added_keys().environments.proxy_variables(variable);
+            let variables = loaded.config.environments.proxy_variables(variable);
             assert_eq!(variables.get("https_proxy").map(String::as_str), expected, "{setting} {of_node}");
         }
     }

@@ -43,9 +43,9 @@ mod tests {
     #[test]
     fn the_section_is_checked_and_survives_printing_and_backups() {
         let loaded = load("[gateway]\nlisten = '127.0.0.1:0'\n", &[("CAUSEWAY_GATEWAY__QUEUE_MAX", "7")], &[]).unwrap();
-        assert_eq!(loaded.added_keys().gateway.queue_max, 7);
-        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml_with(loaded.added_keys())] {
-            assert_eq!(load_file(&text).unwrap().added_keys(), loaded.added_keys());
+        assert_eq!(loaded.config.gateway.queue_max, 7);
+        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml()] {
+            assert_eq!(load_file(&text).unwrap().config, loaded.config);
         }
         for (line, cause) in [
             ("port = 1", "`gateway.port`: there is no such key"),

@@ -122,11 +122,11 @@ impl Check {
 
 #[cfg(test)]
 mod tests {
-    use crate::NodeConfig;
+    use crate::Config;
 
     #[test]
     fn invalid_proxies_limits_and_webhooks_are_refused() {
-        let mut config = NodeConfig::default();
+        let mut config = Config::default();
         config.proxy.trusted = ["10.0.0.5", "fd00::/64"].map(str::to_owned).to_vec();
         config.rate_limits.user_per_second = 0;
         assert!(crate::validate(&config).is_empty());

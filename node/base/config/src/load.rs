@@ -25,7 +25,7 @@ pub struct ConfigInput {
 
 impl ConfigInput {
     /// `file`, the process's environment variables and `flags`.
-    pub(crate) fn of_process(file: Option<&Path>, flags: &[String]) -> Self {
+    fn of_process(file: Option<&Path>, flags: &[String]) -> Self {
         let env = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();
@@ -135,7 +135,7 @@ pub(crate) fn read(input: &ConfigInput) -> Result<Loaded, ConfigError> {
 
 impl Loaded {
     /// Fails if there are `problems`, and adds the location of each.
-    pub(crate) fn refuse(&self, mut problems: Vec<ConfigProblem>) -> Result<(), ConfigError> {
+    fn refuse(&self, mut problems: Vec<ConfigProblem>) -> Result<(), ConfigError> {
         for problem in &mut problems {
             problem.place = self.place_of(&problem.key);
         }

@@ -48,9 +48,9 @@ mod tests {
         let text = "[adapters.local.devices]\nrequired = true\n[[adapters.local.devices.chips]]\nmodel = 'MLU370'\n\
             nodes = { 0 = ['/dev/a'] }\nenv = { A = '{ids}' }\n";
         let loaded = load(text).unwrap();
-        assert!(loaded.added_keys().local_devices.required);
-        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml_with(loaded.added_keys())] {
-            assert_eq!(load(&text).unwrap().added_keys(), loaded.added_keys());
+        assert!(loaded.config.adapters.local.devices.required);
+        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml()] {
+            assert_eq!(load(&text).unwrap().config, loaded.config);
         }
         for (from, to, cause) in
             [("nodes", "nods", "unknown field: found `nods`"), ("/dev/a", "a", "not an absolute path")]

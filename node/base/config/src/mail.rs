@@ -98,7 +98,7 @@ mod tests {
         let problems = |relay: &str, from: &str, user: &str| {
             let (relay, from, user) = (relay.to_owned(), from.to_owned(), user.to_owned());
             let mail = MailSection { relay, from, user, security: MailSecurity::Plain, ..MailSection::default() };
-            let config = crate::NodeConfig { mail, ..Default::default() };
+            let config = crate::Config { mail, ..Default::default() };
             crate::validate(&config).into_iter().map(|problem| problem.key).collect::<Vec<_>>()
         };
         assert!(problems("::1", "node@example.org", "").is_empty());

@@ -56,10 +56,10 @@ mod tests {
     fn endpoints_are_checked_and_survive_printing_and_backups() {
         let env = [("CAUSEWAY_MODELS__MODELSCOPE_ENDPOINT", "off")];
         let loaded = load("[models]\nhf_endpoint = 'https://mirror.example/hf'\n", &env, &[]).unwrap();
-        let endpoints = [Hub::HuggingFace, Hub::ModelScope].map(|hub| loaded.added_keys().models.endpoint(hub));
+        let endpoints = [Hub::HuggingFace, Hub::ModelScope].map(|hub| loaded.config.models.endpoint(hub));
         assert_eq!(endpoints, [Some("https://mirror.example/hf"), None]);
-        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml_with(loaded.added_keys())] {
-            assert_eq!(load_file(&text).unwrap().added_keys(), loaded.added_keys());
+        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml()] {
+            assert_eq!(load_file(&text).unwrap().config, loaded.config);
         }
         for (line, cause) in
             [("mirror = 'a'", "`models.mirror`: there is no such key"), ("hf_endpoint = 'mirror.example'", "https://")]

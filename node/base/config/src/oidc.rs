@@ -89,13 +89,13 @@ impl Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::NodeConfig;
+    use crate::Config;
 
     fn refused_keys(change: impl FnOnce(&mut OidcSection)) -> Vec<String> {
         let (issuer, client_id) = ("https://id.example.org/realms/a".to_owned(), "causeway".to_owned());
         let mut oidc = OidcSection { issuer, client_id, ..OidcSection::default() };
         change(&mut oidc);
-        let problems = crate::validate(&NodeConfig { oidc, ..NodeConfig::default() });
+        let problems = crate::validate(&Config { oidc, ..Config::default() });
         problems.into_iter().map(|problem| problem.key).filter(|key| key.starts_with("oidc.")).collect()
     }
 

@@ -1,74 +1,70 @@
 //! The paths and addresses that follow from a configuration.
 
-/// Declares the accessors. `compat` uses this too, so that asking for a path copies no configuration.
-macro_rules! paths {
-    ($config:ident) => {
-        impl $config {
-            /// The folder of keys; only its owner may enter it.
-            pub fn keys_dir(&self) -> PathBuf {
-                self.data.dir.join("keys")
-            }
+use crate::Config;
+use std::path::PathBuf;
 
-            /// The file with the API key.
-            pub fn api_key_file(&self) -> PathBuf {
-                self.data.dir.join("api.key")
-            }
+impl Config {
+    /// The folder of keys; only its owner may enter it.
+    pub fn keys_dir(&self) -> PathBuf {
+        self.data.dir.join("keys")
+    }
 
-            /// The file that names the addresses of the running node.
-            pub fn node_file(&self) -> PathBuf {
-                self.data.dir.join("node.json")
-            }
+    /// The file with the API key.
+    pub fn api_key_file(&self) -> PathBuf {
+        self.data.dir.join("api.key")
+    }
 
-            /// The registry's directory, with `log` and `state/<generation>`.
-            pub fn registry_dir(&self) -> PathBuf {
-                self.data.dir.join("registry")
-            }
+    /// The file that names the addresses of the running node.
+    pub fn node_file(&self) -> PathBuf {
+        self.data.dir.join("node.json")
+    }
 
-            /// The folder of the node's durable records.
-            pub fn records_dir(&self) -> PathBuf {
-                self.data.dir.join("records")
-            }
+    /// The registry's directory, with `log` and `state/<generation>`.
+    pub fn registry_dir(&self) -> PathBuf {
+        self.data.dir.join("registry")
+    }
 
-            /// The folder of artifacts.
-            pub fn artifacts_dir(&self) -> PathBuf {
-                self.data.dir.join("artifacts")
-            }
+    /// The folder of the node's durable records.
+    pub fn records_dir(&self) -> PathBuf {
+        self.data.dir.join("records")
+    }
 
-            /// The file with the artifact encryption keys.
-            pub fn artifacts_key_file(&self) -> PathBuf {
-                self.keys_dir().join("artifacts.key")
-            }
+    /// The folder of artifacts.
+    pub fn artifacts_dir(&self) -> PathBuf {
+        self.data.dir.join("artifacts")
+    }
 
-            /// The plugins' folder: copies of their programs, and their logs.
-            pub fn plugins_dir(&self) -> PathBuf {
-                self.data.dir.join("plugins")
-            }
+    /// The file with the artifact encryption keys.
+    pub fn artifacts_key_file(&self) -> PathBuf {
+        self.keys_dir().join("artifacts.key")
+    }
 
-            /// The directory of the certificate authority for remote plugins.
-            pub fn passes_dir(&self) -> PathBuf {
-                self.plugins_dir().join("remote")
-            }
+    /// The plugins' folder: copies of their programs, and their logs.
+    pub fn plugins_dir(&self) -> PathBuf {
+        self.data.dir.join("plugins")
+    }
 
-            /// The address that remote plugins connect to, or `None` if the listener is disabled.
-            pub fn plugin_address(&self) -> Option<String> {
-                let remote = &self.adapters.remote;
-                let address = if remote.advertise.is_empty() { &remote.listen } else { &remote.advertise };
-                (!remote.listen.is_empty()).then(|| address.clone())
-            }
+    /// The directory of the certificate authority for remote plugins.
+    pub fn passes_dir(&self) -> PathBuf {
+        self.plugins_dir().join("remote")
+    }
 
-            /// The paths of the vault and of its key file.
-            pub fn vault_files(&self) -> (PathBuf, PathBuf) {
-                let host = &self.adapters.host;
-                let or = |set: &PathBuf, other: PathBuf| if set.as_os_str().is_empty() { other } else { set.clone() };
-                (or(&host.vault, self.data.dir.join("vault")), or(&host.vault_key, self.keys_dir().join("vault.key")))
-            }
+    /// The address that remote plugins connect to, or `None` if the listener is disabled.
+    pub fn plugin_address(&self) -> Option<String> {
+        let remote = &self.adapters.remote;
+        let address = if remote.advertise.is_empty() { &remote.listen } else { &remote.advertise };
+        (!remote.listen.is_empty()).then(|| address.clone())
+    }
 
-            /// The folder of runs.
-            pub fn runs_dir(&self) -> PathBuf {
-                self.data.dir.join("runs")
-            }
-        }
-    };
+    /// The paths of the vault and of its key file.
+    pub fn vault_files(&self) -> (PathBuf, PathBuf) {
+        let host = &self.adapters.host;
+        let or = |set: &PathBuf, other: PathBuf| if set.as_os_str().is_empty() { other } else { set.clone() };
+        (or(&host.vault, self.data.dir.join("vault")), or(&host.vault_key, self.keys_dir().join("vault.key")))
+    }
+
+    /// The folder of runs.
+    pub fn runs_dir(&self) -> PathBuf {
+        self.data.dir.join("runs")
+    }
 }
-
-pub(crate) use paths;

@@ -78,7 +78,7 @@ impl SoftwareSettings {
     }
 }
 
-impl crate::internal::Config {
+impl crate::Config {
     /// The settings of the pools that have any.
     pub fn pool_software(&self) -> BTreeMap<String, SoftwareSettings> {
         let all = self.pools.iter().map(|pool| (pool.name.clone(), pool.software()));
@@ -88,7 +88,7 @@ impl crate::internal::Config {
 
 impl Pool {
     /// A pool that has the defaults for all other keys.
-    pub(crate) fn new(spec: PoolSpec) -> Self {
+    pub fn new(spec: PoolSpec) -> Self {
         let PoolSpec { name, backend, class, identifiers, classes, firmness, price, carbon_g_per_kwh, cordoned } = spec;
         Self {
             name,
@@ -118,12 +118,6 @@ impl Pool {
         }
     }
 
-    pub(crate) fn set_software(&mut self, settings: SoftwareSettings) {
-        self.default_image = settings.default_image.unwrap_or_default();
-        self.architecture = settings.architecture;
-        self.no_builds = settings.no_builds;
-    }
-
     /// The pool as plugins and peers see it.
     pub fn spec(&self) -> PoolSpec {
         let Self { name, backend, class, identifiers, classes, firmness, price, carbon_g_per_kwh, cordoned, .. } =
@@ -143,10 +137,10 @@ mod tests {
             [[pools.classes]]\nname = 'a'\ncpu_model = 'INX8480P'\nservers = 1\n\
             per_server = { cpu_milli = 1, memory_bytes = 1, storage_bytes = 1, chip_milli = 0 }\n";
         let loaded = load(pool).unwrap();
-        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml_with(loaded.added_keys())] {
-            assert_eq!(load(&text).unwrap().added_keys().require_chips, ["a".to_owned()].into());
+        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml()] {
+            assert_eq!(load(&text).unwrap().config.pool_names(|pool| pool.require_chips), ["a".to_owned()].into());
         }
-        assert!(load(&pool.replace("true", "false")).unwrap().added_keys().require_chips.is_empty());
+        assert!(load(&pool.replace("true", "false")).unwrap().config.pool_names(|pool| pool.require_chips).is_empty());
         assert!(load(&pool.replace("true", "'yes'")).unwrap_err().to_string().contains("expected a boolean"));
     }
 
@@ -156,10 +150,10 @@ mod tests {
             [[pools.classes]]\nname = 'a'\ncpu_model = 'INX8480P'\nservers = 1\n\
             per_server = { cpu_milli = 1, memory_bytes = 1, storage_bytes = 1, chip_milli = 0 }\n";
         let loaded = load(pool).unwrap();
-        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml_with(loaded.added_keys())] {
-            assert_eq!(load(&text).unwrap().added_keys().allow_root, ["a".to_owned()].into());
+        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml()] {
+            assert_eq!(load(&text).unwrap().config.pool_names(|pool| pool.allow_root), ["a".to_owned()].into());
         }
-        assert!(load(&pool.replace("true", "false")).unwrap().added_keys().allow_root.is_empty());
+        assert!(load(&pool.replace("true", "false")).unwrap().config.pool_names(|pool| pool.allow_root).is_empty());
         assert!(load(&pool.replace("true", "'yes'")).unwrap_err().to_string().contains("expected a boolean"));
         assert!(load(&pool.replace("'local'", "'fake'")).unwrap_err().to_string().contains("only a `local` pool"));
     }

@@ -20,7 +20,7 @@ impl Check {
 
 impl Config {
     /// The networks of the pools that set one, by pool name.
-    pub(crate) fn pool_networks(&self) -> BTreeMap<String, Network> {
+    pub fn pool_networks(&self) -> BTreeMap<String, Network> {
         self.pools.iter().filter_map(|pool| Some((pool.name.clone(), pool.network?))).collect()
     }
 
@@ -41,6 +41,8 @@ impl Config {
         options.accelerators.models = self.local_chip_models();
         options.accelerators.tools_dir.clone_from(&local.chip_tools_dir);
         options.accelerators.devices_dir.clone_from(&local.chip_devices_dir);
+        options.accelerators.devices = local.devices.clone();
+        options.images.root_pools = self.pool_names(|pool| pool.allow_root);
         options.images.engine.clone_from(&local.image_engine);
         options.images.auth_file.clone_from(&local.image_auth_file);
         options.images.registries.clone_from(&local.image_registries);
@@ -91,7 +93,7 @@ impl Config {
 
 #[cfg(test)]
 mod tests {
-    use crate::{ConfigError, ConfigInput, ConfigLoader, Detail, LoadedConfig, Network};
+    use crate::{ConfigError, ConfigInput, Detail, Loaded, Network, load_from};
 
     fn pool(name: &str, backend: &str, line: &str) -> String {
         format!(
@@ -101,11 +103,11 @@ mod tests {
         )
     }
 
-    fn load(text: &str) -> Result<LoadedConfig, ConfigError> {
+    fn load(text: &str) -> Result<Loaded, ConfigError> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), text).unwrap();
         let flags = vec!["adapters.fake.enabled=true".to_owned()];
-        ConfigLoader::load_from(&ConfigInput { file: Some(file.path().to_owned()), env: Vec::new(), flags })
+        load_from(&ConfigInput { file: Some(file.path().to_owned()), env: Vec::new(), flags })
     }
 
     #[test]

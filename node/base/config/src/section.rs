@@ -5,7 +5,7 @@
 
 /// A key of a section.
 #[derive(Debug, Clone, Copy)]
-pub struct KeyDoc {
+pub(crate) struct KeyDoc {
     /// The key's name in its section.
     pub name: &'static str,
     /// The key's purpose, unit, range and effect, one entry per line.

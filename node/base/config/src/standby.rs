@@ -49,9 +49,9 @@ mod tests {
     fn the_section_is_checked_and_survives_printing_and_backups() {
         let variable = ("CAUSEWAY_STANDBY__ADVERTISE", "node-0.causeway:7483");
         let loaded = load("[standby]\nlisten = '127.0.0.1:0'\n", &[variable], &[]).unwrap();
-        assert_eq!(loaded.added_keys().standby.advertise, variable.1);
-        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml_with(loaded.added_keys())] {
-            assert_eq!(load_file(&text).unwrap().added_keys(), loaded.added_keys());
+        assert_eq!(loaded.config.standby.advertise, variable.1);
+        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml()] {
+            assert_eq!(load_file(&text).unwrap().config, loaded.config);
         }
         for (line, cause) in [
             ("port = 1", "`standby.port`: there is no such key"),

@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn the_setting_is_checked_and_survives_backups() {
         let loaded = load_file("[storage]\nurl = 's3://b/p/'\nendpoint = 'https://s3.example'").unwrap();
-        assert!(loaded.config.to_toml_with(loaded.added_keys()).contains("s3://b/p/"));
+        assert!(loaded.config.to_toml().contains("s3://b/p/"));
 
         for (lines, key) in [
             ("url = 's3://b'", "storage.endpoint"),

@@ -11,13 +11,13 @@ fn file(text: &str) -> tempfile::NamedTempFile {
     file
 }
 
-pub(crate) fn load_file(text: &str) -> Result<LoadedConfig, ConfigError> {
+pub(crate) fn load_file(text: &str) -> Result<Loaded, ConfigError> {
     load(text, &[], &[])
 }
 
-pub(crate) fn load(text: &str, env: &[(&str, &str)], flags: &[&str]) -> Result<LoadedConfig, ConfigError> {
+pub(crate) fn load(text: &str, env: &[(&str, &str)], flags: &[&str]) -> Result<Loaded, ConfigError> {
     let file = file(text);
-    ConfigLoader::load_from(&ConfigInput {
+    load_from(&ConfigInput {
         file: Some(file.path().to_owned()),
         env: env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
         flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
@@ -99,7 +99,7 @@ fn it_never_listens_beyond_loopback_without_tls() {
 
 #[test]
 fn the_reference_file_equals_what_config_print_writes() {
-    let defaults = ConfigLoader::load_from(&ConfigInput::default()).expect("the defaults are valid");
+    let defaults = load_from(&ConfigInput::default()).expect("the defaults are valid");
     let printed = print(&defaults, Detail::Documented);
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../configs/node.toml");
     if std::env::var_os("CAUSEWAY_GOLDEN_WRITE").is_some() {
@@ -108,13 +108,13 @@ fn the_reference_file_equals_what_config_print_writes() {
     let file = std::fs::read_to_string(path).unwrap_or_default();
     assert_eq!(file, printed, "run `causeway config print > configs/node.toml`");
     let back = load(&printed, &[], &[]).expect("the printed reference loads");
-    assert_eq!(back.config, NodeConfig::default());
+    assert_eq!(back.config, Config::default());
 }
 
 /// The reference is the golden text of `config print --effective`, too: every section and key, with its unit in its name.
 #[test]
 fn effective_values_match_the_reference_without_comments() {
-    let defaults = ConfigLoader::load_from(&ConfigInput::default()).expect("the defaults are valid");
+    let defaults = load_from(&ConfigInput::default()).expect("the defaults are valid");
     let reference = include_str!("../../../../configs/node.toml");
     let mut expected = String::new();
     for line in reference.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -132,7 +132,7 @@ fn effective_values_show_their_sources_but_no_secrets() {
     let folder = tempfile::tempdir().expect("a folder");
     let key = folder.path().join("node.key");
     std::fs::write(&key, "very secret").expect("written");
-    let loaded = ConfigLoader::load_from(&ConfigInput {
+    let loaded = load_from(&ConfigInput {
         file: None,
         env: vec![("CAUSEWAY_HTTP__TLS_KEY".to_owned(), key.display().to_string())],
         flags: vec!["http.tls_cert=/a.pem".to_owned()],
@@ -151,7 +151,7 @@ fn effective_values_show_their_sources_but_no_secrets() {
 
 #[test]
 fn the_example_pool_of_the_reference_is_valid() {
-    let defaults = ConfigLoader::load_from(&ConfigInput::default()).expect("the defaults are valid");
+    let defaults = load_from(&ConfigInput::default()).expect("the defaults are valid");
     let printed = print(&defaults, Detail::Documented);
     let (_, pools) = printed.split_once("What this region shares").expect("the reference has a pools section");
     let text: String = pools
@@ -173,7 +173,7 @@ fn the_example_pool_of_the_reference_is_valid() {
 
 #[test]
 fn the_example_plugin_of_the_reference_has_every_key_and_is_valid() {
-    let defaults = ConfigLoader::load_from(&ConfigInput::default()).expect("the defaults are valid");
+    let defaults = load_from(&ConfigInput::default()).expect("the defaults are valid");
     let printed = print(&defaults, Detail::Documented);
     let text: String = printed
         .lines()

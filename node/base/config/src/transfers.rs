@@ -50,9 +50,9 @@ mod tests {
     fn transfers_are_checked_and_survive_printing_and_backups() {
         let env = [("CAUSEWAY_TRANSFERS__DIRECT", "false")];
         let loaded = load("[transfers]\nstreams = 2\n", &env, &["transfers.streams=3"]).unwrap();
-        assert_eq!((loaded.added_keys().transfers.streams, loaded.added_keys().transfers.direct), (3, false));
-        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml_with(loaded.added_keys())] {
-            assert_eq!(load_file(&text).unwrap().added_keys(), loaded.added_keys());
+        assert_eq!((loaded.config.transfers.streams, loaded.config.transfers.direct), (3, false));
+        for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml()] {
+            assert_eq!(load_file(&text).unwrap().config, loaded.config);
         }
         for (line, cause) in
             [("stream = 2", "`transfers.stream`: there is no such key"), ("streams = 0", "expected 1 to 32")]

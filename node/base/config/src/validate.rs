@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
 /// Returns every problem in `config`; empty if it is valid.
-pub(crate) fn validate(config: &Config) -> Vec<ConfigProblem> {
+pub fn validate(config: &Config) -> Vec<ConfigProblem> {
     let mut check = Check { problems: Vec::new() };
     check.region(config);
     check.http(config);

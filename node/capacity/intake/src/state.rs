@@ -9,7 +9,7 @@ use node_api::partners::PartnerState;
 use node_api::pool_definitions::{PoolDefinitionView, PoolLifeCycle, PoolSource};
 pub(crate) use node_api::time::now_ms;
 use node_api::time::timestamp;
-use node_config::internal::SoftwareSettings;
+use node_config::SoftwareSettings;
 use node_storage::{Table, tables};
 use node_supply::plugins::{Plugins, PoolAttributes, StoredPools, StoredPoolsError};
 use std::collections::{BTreeMap, BTreeSet};

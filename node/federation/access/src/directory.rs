@@ -127,7 +127,7 @@ pub(crate) struct Directory {
     /// Counts the changes that may affect anyone's rights.
     pub revision: u64,
     /// How long logins last.
-    pub sessions: node_config::internal::SessionsSection,
+    pub sessions: node_config::SessionsSection,
     /// Token ids by user.
     tokens_by_user: BTreeSet<(String, String)>,
 }

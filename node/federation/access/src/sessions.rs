@@ -9,7 +9,7 @@ use crate::sso::Renewal;
 use jiff::{SignedDuration, Timestamp};
 use node_api::access::{Identity, token_id};
 use node_api::problem::{ApiError, Code};
-use node_config::internal::SessionsSection;
+use node_config::SessionsSection;
 use node_http::audited;
 use node_http::caller::Caller;
 use node_http::guard::PasswordGate;

@@ -201,7 +201,7 @@ async fn a_login_is_renewed_by_use_up_to_its_bound_and_can_be_revoked() {
     assert!(!works_on(&revoked, 0));
 
     let earlier = log_in().await;
-    let limits = node_config::internal::SessionsSection { max_s: 2 * 86_400, ..Default::default() };
+    let limits = node_config::SessionsSection { max_s: 2 * 86_400, ..Default::default() };
     access.limit_sessions(&limits).await.unwrap();
     assert!(works_on(&earlier, 1) && !works_on(&earlier, 3));
 }

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use node_api::audit::{AuditCheckpoint, AuditReport, AuditWitness};
 use node_api::problem::{ApiError, Code};
 use node_api::time::{system_time, timestamp};
-use node_config::NodeConfig;
+use node_config::Config;
 use node_http::audit::reader::LogFile;
 use node_http::audit::{AuditLog, AuditWriter};
 use node_mesh::{CallError, Codec, Endpoint, MeshHandle};
@@ -102,7 +102,7 @@ fn unreadable(error: impl std::fmt::Display) -> ApiError {
 
 impl Audit {
     /// Opens the log and registers its metrics. Pass the writer to [`Self::run`].
-    pub fn open(config: &NodeConfig, parts: AuditParts, metrics: &Metrics) -> io::Result<(Arc<Self>, AuditWriter)> {
+    pub fn open(config: &Config, parts: AuditParts, metrics: &Metrics) -> io::Result<(Arc<Self>, AuditWriter)> {
         let (log, writer) = AuditLog::open_with(&config.data.dir, config.audit.clone(), metrics)?;
         let audit = Arc::new(Self {
             store: CheckpointStore::new(parts.records.clone(), config.audit.checkpoint_retention_days),

@@ -6,8 +6,7 @@ use crate::output::print;
 use crate::{Context, block_on};
 use clap::{Args, Subcommand};
 use cpi::dictionary::Dictionary;
-use node_config::internal::Loaded;
-use node_config::{ConfigError, ConfigLoader, ConfigProblem, Detail, LoadedConfig};
+use node_config::{ConfigError, ConfigProblem, Detail, Loaded};
 use std::path::PathBuf;
 
 /// The `config` subcommands.
@@ -46,27 +45,23 @@ pub struct ConfigArgs {
 
 impl ConfigArgs {
     /// Loads and validates the configuration. The error lists every problem.
-    pub fn load(&self) -> Result<LoadedConfig, CliError> {
-        Ok(ConfigLoader::load(self.file.as_deref(), &self.set)?)
-    }
-
-    fn load_all(&self) -> Result<Loaded, CliError> {
-        Ok(node_config::internal::load(self.file.as_deref(), &self.set)?)
+    fn load(&self) -> Result<Loaded, CliError> {
+        Ok(node_config::load(self.file.as_deref(), &self.set)?)
     }
 }
 
 /// Runs a subcommand.
 pub fn run(command: ConfigCommand, context: &Context) -> Result<Exit, CliError> {
     match command {
-        ConfigCommand::Check(arguments) => return block_on(check(&arguments.load_all()?, context)),
+        ConfigCommand::Check(arguments) => return block_on(check(&arguments.load()?, context)),
         ConfigCommand::Print { config, effective, source } => {
-            let loaded = config.load_all()?;
+            let loaded = config.load()?;
             let detail = match (effective, source) {
                 (false, _) => Detail::Documented,
                 (true, false) => Detail::Plain,
                 (true, true) => Detail::Sources,
             };
-            print(&node_config::internal::print(&loaded, detail))?;
+            print(&node_config::print(&loaded, detail))?;
         }
     }
     Ok(Exit::Ok)
@@ -86,7 +81,7 @@ async fn check(loaded: &Loaded, context: &Context) -> Result<Exit, CliError> {
 
     let config = &loaded.config;
     crate::tls_files::check(&config.http).map_err(CliError::usage)?;
-    let classes = local_classes(&config.released());
+    let classes = local_classes(config);
     // This is only a warning: the file may be meant for another machine, or for a trial such as the lab.
     if !classes.is_empty() {
         for excess in Machine::detect(&config.data.dir)?.overcommitted(&classes) {

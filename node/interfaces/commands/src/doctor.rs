@@ -23,7 +23,7 @@ use node_api::members::MemberView;
 use node_api::node_file::NodeFile;
 use node_api::storage::{ENGINE_ADVICE, EngineView, FULL_STORE_ADVICE, StorageView};
 use node_api::system::{Readiness, Version};
-use node_config::internal::Config;
+use node_config::Config;
 use serde::Serialize;
 use serde_json::json;
 use std::net::{SocketAddr, TcpListener};
@@ -113,7 +113,7 @@ pub async fn run(arguments: DoctorArgs, context: &Context) -> Result<Exit, CliEr
 }
 
 async fn check_chips(findings: &mut Findings, arguments: &DoctorArgs, context: &Context) -> Result<(), CliError> {
-    let own = match arguments.config.as_deref().map(|file| node_config::internal::load(Some(file), &[])) {
+    let own = match arguments.config.as_deref().map(|file| node_config::load(Some(file), &[])) {
         Some(Ok(loaded)) => context.on(&loaded.config.data.dir),
         // The node is unknown, and the findings have the cause.
         Some(Err(_)) => return Ok(()),
@@ -133,7 +133,7 @@ async fn check_all(config: Option<&Path>, context: &Context) -> Findings {
     let mut findings = Findings(Vec::new());
     let config = match config {
         None => None,
-        Some(file) => match node_config::internal::load(Some(file), &[]) {
+        Some(file) => match node_config::load(Some(file), &[]) {
             Ok(loaded) => {
                 findings.add("config", Some(true), file.display().to_string(), "");
                 machine::check_codes(&mut findings, &loaded, context).await;
@@ -162,7 +162,7 @@ async fn check_all(config: Option<&Path>, context: &Context) -> Findings {
                 findings.add("certificate", Some(false), error, "install a valid certificate and its key");
             }
             isolation::report(&mut findings, "local", &config.network_warnings());
-            prices::report(&mut findings, &crate::prices::of_config(&config.released()));
+            prices::report(&mut findings, &crate::prices::of_config(config));
         }
         (_, Some(node)) => {
             findings.add("process", Some(true), format!("pid {} at {}", node.pid, node.url), "");

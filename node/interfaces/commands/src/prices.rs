@@ -5,7 +5,7 @@ use crate::{CliError, Client};
 use node_api::pools::PoolView;
 use node_api::prices::{PriceWarning, PricedPool};
 #[cfg(target_os = "linux")]
-use node_config::NodeConfig;
+use node_config::Config;
 use node_import::values::HourlyPrice;
 
 pub(crate) fn parse_flag(text: &str) -> Result<HourlyPrice, String> {
@@ -57,7 +57,7 @@ pub(crate) async fn warn_of_pool(client: &Client, output: &Output, name: &str) -
 
 /// What the configuration alone shows: it knows neither tariffs nor the chips that a node detects.
 #[cfg(target_os = "linux")]
-pub(crate) fn of_config(config: &NodeConfig) -> Vec<PriceWarning> {
+pub(crate) fn of_config(config: &Config) -> Vec<PriceWarning> {
     let warnings = config.pools.iter().filter(|pool| pool.price.chip_hour_micro == 0).filter_map(|pool| {
         let has_chips = pool.classes.iter().any(|class| class.per_server.chip_milli > 0);
         let summary = format!("pool {} offers its chips for nothing, unless a tariff prices them", pool.name);
@@ -69,7 +69,7 @@ pub(crate) fn of_config(config: &NodeConfig) -> Vec<PriceWarning> {
 
 /// Prints the warnings about a node that has been set up. Without a client, only its configuration is checked.
 #[cfg(target_os = "linux")]
-pub async fn warn_of_node(client: Option<Client>, config: &NodeConfig, output: &Output) {
+pub async fn warn_of_node(client: Option<Client>, config: &Config, output: &Output) {
     if let Some(client) = client
         && let Ok(pools) = own_pools(&client).await
     {

@@ -60,7 +60,7 @@ pub struct WhichVault {
 impl WhichVault {
     fn open(&self, context: &Context) -> Result<Vault, CliError> {
         let (vault, key) = match &self.config {
-            Some(file) => node_config::internal::load(Some(file), &[])?.config.vault_files(),
+            Some(file) => node_config::load(Some(file), &[])?.config.vault_files(),
             None => {
                 let node = context.target()?.node.ok_or_else(|| CliError::Usage {
                     message: "the vault is stored on the node's machine".to_owned(),

@@ -5,10 +5,10 @@ use crate::process::NodeProcess;
 use crate::ring::RingSpec;
 use anyhow::{Context as _, ensure};
 use consensus_billing::money::decimal;
-use cpi::resource::PoolSpec;
 use node_api::node_file::NodeFile;
 use node_commands::output::items;
 use node_commands::{Client, Extra, Target};
+use node_config::Pool;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -100,10 +100,10 @@ async fn add_accounts(admin: &Client) -> anyhow::Result<()> {
 }
 
 /// Sets a quota and, if the origin's `pool` has prices, a tariff and budgets. One budget is so small that it raises an alert.
-async fn add_limits(admin: &Client, pool: Option<&PoolSpec>) -> anyhow::Result<()> {
+async fn add_limits(admin: &Client, pool: Option<&Pool>) -> anyhow::Result<()> {
     send(admin, Method::PATCH, "/v1/quotas/projects/weather", json!({ "running_tasks": 1 })).await?;
     send(admin, Method::PATCH, "/v1/quotas/projects/vision", json!({ "chip_milli": 64_000, "weight": 2 })).await?;
-    let Some(PoolSpec { name, price, .. }) = pool.filter(|pool| pool.price.cpu_core_hour_micro > 0) else {
+    let Some(Pool { name, price, .. }) = pool.filter(|pool| pool.price.cpu_core_hour_micro > 0) else {
         return Ok(());
     };
     let currency = &price.currency;

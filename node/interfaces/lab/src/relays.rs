@@ -4,7 +4,7 @@ use crate::relay::{LineSettings, Relay, Route};
 use crate::ring::RingSpec;
 use anyhow::Context as _;
 use cpi::ids::RegionName;
-use node_config::NodeConfig;
+use node_config::Config;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -22,7 +22,7 @@ impl Relays {
     ///
     /// # Errors
     /// Fails if a region has no QUIC listen address or no port is free.
-    pub async fn start(ring: &RingSpec, configs: &BTreeMap<RegionName, NodeConfig>) -> anyhow::Result<Self> {
+    pub async fn start(ring: &RingSpec, configs: &BTreeMap<RegionName, Config>) -> anyhow::Result<Self> {
         let (mut routes, mut pairs) = (Vec::new(), Vec::new());
         for dialled in &ring.regions {
             let config = &configs[&dialled.name];

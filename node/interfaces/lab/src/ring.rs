@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use cpi::ids::RegionName;
-use node_config::{ConfigLoader, NodeConfig};
+use node_config::Config;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -129,11 +129,11 @@ impl RingSpec {
     }
 
     /// Loads and validates the config file of every region.
-    pub fn configs(&self) -> anyhow::Result<BTreeMap<RegionName, NodeConfig>> {
+    pub fn configs(&self) -> anyhow::Result<BTreeMap<RegionName, Config>> {
         let mut out = BTreeMap::new();
         for region in &self.regions {
             let path = self.folder.join(&region.config);
-            let loaded = ConfigLoader::load_from(&node_config::ConfigInput {
+            let loaded = node_config::load_from(&node_config::ConfigInput {
                 file: Some(path.clone()),
                 ..node_config::ConfigInput::default()
             })

@@ -19,7 +19,6 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
 use node_api::access::DEFAULT_PROJECT;
 use node_api::time::read;
-use node_config::NodeConfig;
 use node_membership::known::KnownMembers;
 use node_mesh::{MeshHandle, StreamClass};
 use node_storage::gate::{self, Action};
@@ -45,7 +44,7 @@ pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 /// The dependencies of billing.
 pub struct BillingParts<'a> {
     /// The node's configuration.
-    pub config: &'a NodeConfig,
+    pub config: &'a node_config::Config,
     /// This member, its federation and its key.
     pub identity: Identity,
     /// The queue that placement and the mesh fill.
@@ -96,7 +95,7 @@ pub(crate) struct DriverParts {
 
 pub(crate) fn start_driver(
     parts: DriverParts,
-    config: &NodeConfig,
+    config: &node_config::Config,
     metrics: &Metrics,
     stop: CancellationToken,
 ) -> (Accounts, impl Future<Output = ()> + use<>) {
@@ -165,7 +164,7 @@ pub(crate) fn start_driver(
     (accounts, async move { ((), ()) = tokio::join!(run, index::build(indexed, &index_stop)) })
 }
 
-fn settlement_config(config: &NodeConfig) -> SettlementConfig {
+fn settlement_config(config: &node_config::Config) -> SettlementConfig {
     let section = config.billing.clone();
     let ppm = |percent: f64| (percent * 10_000.0).round() as u32;
     SettlementConfig {

@@ -7,7 +7,7 @@ use crate::{Accounts, Inbox};
 use bytes::Bytes;
 use consensus_billing::Identity;
 use cpi::ids::MemberId;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_membership::known::KnownMembers;
 use node_mesh::MeshHandle;
 use node_tasks::negotiation::NegotiationHandle;
@@ -41,7 +41,7 @@ pub fn spawn(
         allocations: None,
     };
 
-    let (accounts, driver) = start_driver(parts, &NodeConfig::default(), &Metrics::new(), stop.clone());
+    let (accounts, driver) = start_driver(parts, &Config::default(), &Metrics::new(), stop.clone());
     background::spawn("billing", driver);
     accounts
 }

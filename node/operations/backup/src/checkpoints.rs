@@ -5,8 +5,7 @@ use crate::error::{BackupError, at};
 use consensus_raft::RegistryHandle;
 use consensus_store::Records;
 use node_api::time::system_ms;
-use node_config::internal::Config;
-use node_config::{AddedKeys, NodeConfig};
+use node_config::Config;
 use node_storage::gate::{self, Action};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -38,21 +37,9 @@ pub struct Checkpoints {
 
 impl Checkpoints {
     /// Creates the service and removes the checkpoints of interrupted backups.
-    pub fn new(config: &NodeConfig, records: Records, registry: RegistryHandle) -> Self {
-        Self::from_config(Config::from_released(config), records, registry)
-    }
-
-    /// Like [`Self::new`], with every key.
-    pub fn from_config(config: Config, records: Records, registry: RegistryHandle) -> Self {
+    pub fn new(config: Config, records: Records, registry: RegistryHandle) -> Self {
         remove_old(&config.data.dir.join(FOLDER));
         Self { config: Arc::new(config), records, registry }
-    }
-
-    /// Includes these keys in each checkpoint's configuration.
-    #[must_use]
-    pub fn with_added_keys(self, added_keys: AddedKeys) -> Self {
-        let config = Config::clone(&self.config).with_added_keys(&added_keys);
-        Self { config: Arc::new(config), ..self }
     }
 
     /// Takes a checkpoint. The node keeps serving meanwhile.
@@ -79,7 +66,7 @@ impl Checkpoints {
                 Err(error) => return Err(at(&snapshot)(error)),
             }
         }
-        std::fs::write(folder.path().join(CONFIG), self.config.to_table().to_string()).map_err(at(folder.path()))?;
+        std::fs::write(folder.path().join(CONFIG), self.config.to_toml()).map_err(at(folder.path()))?;
         std::path::absolute(folder.keep()).map_err(at(&parent))
     }
 }

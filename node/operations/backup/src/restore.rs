@@ -8,7 +8,7 @@ use crate::error::{BackupError, at};
 use crate::escrow;
 use crate::report::{ObjectsState, RestoreReport};
 use consensus_store::Records;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_identity::{Identity, Signer};
 use node_membership::first_start::{MARKER, RAFT_ID_FILE};
 use node_membership::join::Membership;
@@ -75,7 +75,7 @@ impl<R: Read> Backup<R> {
 
     /// Restores the node into the data folder of `config`. If root restores into another user's folder, that user gets
     /// the files.
-    pub fn restore(self, config: &NodeConfig) -> Result<Restored, BackupError> {
+    pub fn restore(self, config: &Config) -> Result<Restored, BackupError> {
         if config.region.name.as_str() != self.manifest.region {
             return Err(BackupError::OtherRegion {
                 backup: self.manifest.region,
@@ -91,7 +91,7 @@ impl<R: Read> Backup<R> {
         Ok(restored)
     }
 
-    fn stage(self, config: &NodeConfig, staging: &Path) -> Result<Restored, BackupError> {
+    fn stage(self, config: &Config, staging: &Path) -> Result<Restored, BackupError> {
         self.rest.unpack(Some(staging))?;
         let marker = staging.join(DATA).join(node_http::audit::RESTORE_MARKER);
         std::fs::write(&marker, self.manifest.created_at.to_string()).map_err(at(&marker))?;
@@ -146,7 +146,7 @@ fn make_room(data_dir: &Path, staging: &Path) -> Result<(), BackupError> {
     remove(staging).map_err(at(staging))
 }
 
-fn install(config: &NodeConfig, staging: &Path) -> Result<(), BackupError> {
+fn install(config: &Config, staging: &Path) -> Result<(), BackupError> {
     let (data_dir, staged) = (&config.data.dir, staging.join(DATA));
     let sync = || nix::unistd::syncfs(File::open(data_dir)?).map_err(io::Error::from);
     let owner = std::fs::metadata(data_dir).map_err(at(data_dir))?;

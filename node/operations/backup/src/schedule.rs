@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use node_alerts::{Alerts, Fault};
 use node_api::backups::BackupStatus;
 use node_api::time::timestamp;
-use node_config::internal::{BackupSection, Config};
+use node_config::{BackupSection, Config};
 use node_storage::gate::{self, Action};
 use node_telemetry::background;
 use node_telemetry::metrics::Metrics;

@@ -5,7 +5,7 @@ use consensus_store::{Records, StoreError};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::scheduling::{SchedulingPolicy, SchedulingView, SchedulingWeights, with_settings};
 use node_api::time::timestamp;
-use node_config::{NegotiationSection, NodeConfig, WeightsSection};
+use node_config::{Config, NegotiationSection, WeightsSection};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -40,14 +40,14 @@ struct Row {
 #[derive(Clone)]
 pub struct StoredPolicy {
     records: Records,
-    file: NodeConfig,
+    file: Config,
     current: NegotiationSection,
     row: Row,
 }
 
 impl StoredPolicy {
     /// Reads the overrides of the policy in `config`.
-    pub fn load(records: &Records, config: &NodeConfig) -> Result<Self, LoadError> {
+    pub fn load(records: &Records, config: &Config) -> Result<Self, LoadError> {
         let row = POLICY.get(records, &())?.unwrap_or_default();
         if !row.overrides.is_empty() {
             let keys: Vec<&String> = row.overrides.keys().collect();
@@ -58,8 +58,8 @@ impl StoredPolicy {
     }
 
     /// The node's configuration with the overrides applied.
-    pub fn config(&self) -> NodeConfig {
-        NodeConfig { negotiation: self.current.clone(), ..self.file.clone() }
+    pub fn config(&self) -> Config {
+        Config { negotiation: self.current.clone(), ..self.file.clone() }
     }
 
     pub(crate) fn view(&self) -> SchedulingView {

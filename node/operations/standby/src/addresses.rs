@@ -1,6 +1,6 @@
 //! The addresses of a region's two nodes, for each other and for their clients.
 
-use node_config::{NodeConfig, StandbySection};
+use node_config::Config;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::OnceLock;
@@ -51,8 +51,7 @@ pub(crate) struct NodeInfo {
 
 /// This node's configuration, and the ports that it has bound.
 pub(crate) struct Local {
-    pub config: NodeConfig,
-    pub section: StandbySection,
+    pub config: Config,
     pub version: String,
     pub bound: OnceLock<SocketAddr>,
     pub http: std::sync::Mutex<Option<SocketAddr>>,
@@ -69,13 +68,14 @@ pub(crate) fn host_text(ip: std::net::IpAddr) -> String {
 }
 
 impl Local {
-    pub fn new(config: &NodeConfig, section: &StandbySection, version: String) -> Self {
-        Self { config: config.clone(), section: section.clone(), version, bound: OnceLock::new(), http: None.into() }
+    pub fn new(config: &Config, version: String) -> Self {
+        Self { config: config.clone(), version, bound: OnceLock::new(), http: None.into() }
     }
 
     /// `host` stands for this machine in listeners on all interfaces, unless `standby.advertise` names it.
     pub fn info(&self, host: &str) -> NodeInfo {
-        let Self { config, section, .. } = self;
+        let config = &self.config;
+        let section = &config.standby;
         let host = if section.advertise.is_empty() { host } else { host_of(&section.advertise) };
         let reachable = |bound: Option<SocketAddr>, listen: &str| match bound.or_else(|| listen.parse().ok()) {
             Some(address) if address.ip().is_unspecified() => format!("{host}:{}", address.port()),

@@ -7,7 +7,7 @@ use crate::link::{Link, Purpose, Secret};
 use crate::service::Standby;
 use crate::stored::Stored;
 use consensus_registry::pair::{Command, Heartbeat, NodeId, State, Timing};
-use node_config::{NodeConfig, StandbySection};
+use node_config::{Config, StandbySection};
 use node_membership::join::Membership;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -122,7 +122,7 @@ impl Admission {
     }
 
     /// Whether the data folder already belongs to a node, so that [`join`] has nothing to do. It needs no lock.
-    pub fn is_done(&self, config: &NodeConfig) -> Result<bool, JoinError> {
+    pub fn is_done(&self, config: &Config) -> Result<bool, JoinError> {
         let stored = Stored::load(&Layout::of(config))?;
         let is_unattended = self.purpose == Purpose::Unattended;
         match stored {
@@ -140,17 +140,12 @@ impl Admission {
 }
 
 /// Makes the data folder of `config`, which must be locked, that of the region's standby. Retries for up to `wait`. Blocking.
-pub fn join(
-    (config, section): (&NodeConfig, &StandbySection),
-    version: String,
-    admission: &Admission,
-    wait: Duration,
-) -> Result<Joined, JoinError> {
+pub fn join(config: &Config, version: String, admission: &Admission, wait: Duration) -> Result<Joined, JoinError> {
     if admission.is_done(config)? {
         return Ok(Joined::Before);
     }
     let Admission { address, secret, purpose } = admission;
-    let (local, id, began) = (Local::new(config, section, version), NodeId(rand::random()), Instant::now());
+    let (local, id, began) = (Local::new(config, version), NodeId(rand::random()), Instant::now());
     let ask = || -> io::Result<(Response, String)> {
         let mut link = Link::dial(address, *purpose, secret)?;
         link.set_timeout(Duration::from_secs(10))?;

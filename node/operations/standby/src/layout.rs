@@ -2,7 +2,7 @@
 //!
 //! On the link, a file is named by its path below the data folder, with slashes.
 
-use node_config::NodeConfig;
+use node_config::Config;
 use node_storage::layout::{Mirror, entry_of};
 use std::fs::File;
 use std::io;
@@ -47,7 +47,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub fn of(config: &NodeConfig) -> Self {
+    pub fn of(config: &Config) -> Self {
         let (root, (vault, key)) = (config.data.dir.clone(), config.vault_files());
         let mut moved = vec![("vault", vault), ("keys/vault.key", key)];
         moved.retain(|(name, path)| *path != root.join(name));

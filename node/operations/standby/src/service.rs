@@ -20,7 +20,7 @@ use node_api::audit::AuditEntry;
 use node_api::problem::{ApiError, Code};
 use node_api::standby::{StandbyInvitation, StandbyPeer, StandbyStatus};
 use node_api::time::timestamp;
-use node_config::{NodeConfig, StandbySection};
+use node_config::Config;
 use node_http::audit::AuditLog;
 use node_membership::witness::COPY;
 use node_telemetry::spawn::spawn_blocking;
@@ -88,7 +88,7 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
 
 /// A node with unusable records must send no heartbeat: it would keep the other node from taking over, or replace that
 /// node's records with its own.
-fn check_records(config: &NodeConfig, stored: &Stored) -> io::Result<()> {
+fn check_records(config: &Config, stored: &Stored) -> io::Result<()> {
     let may_reseed = Pair::new(stored.state.clone(), Timing::default(), Monotonic(0)).may_reseed();
     if stored.peer.is_none() || may_reseed {
         return Ok(());
@@ -108,12 +108,12 @@ fn check_records(config: &NodeConfig, stored: &Stored) -> io::Result<()> {
 
 impl Standby {
     /// Whether the data folder belongs to a pair, or did. Its region must then start only after [`Standby::until_active`].
-    pub fn is_paired(config: &NodeConfig) -> io::Result<bool> {
+    pub fn is_paired(config: &Config) -> io::Result<bool> {
         Ok(Stored::load(&Layout::of(config))?.is_some())
     }
 
     /// Reads the pair's state, and starts talking to the other node if there is one. The data folder must be locked.
-    pub fn open(config: &NodeConfig, section: &StandbySection, version: String) -> io::Result<Self> {
+    pub fn open(config: &Config, version: String) -> io::Result<Self> {
         let layout = Layout::of(config);
         let loaded = Stored::load(&layout)?;
         let is_saved = loaded.is_some();
@@ -122,10 +122,10 @@ impl Standby {
             return Err(io::Error::other(REMOVED));
         }
         check_records(config, &stored)?;
-        let has_secret = join::standing_secret(section)?.is_some();
+        let has_secret = join::standing_secret(&config.standby)?.is_some();
         let must_listen = has_secret || stored.peer.is_some() || stored.valid_invitation().is_some();
         let standby = Self(Shared::new(Inner {
-            driver: Arc::new(Driver::new(Local::new(config, section, version), layout, stored, is_saved)),
+            driver: Arc::new(Driver::new(Local::new(config, version), layout, stored, is_saved)),
             inbound: Inbound::default(),
             records: OnceLock::new(),
             region: OnceLock::new(),
@@ -150,7 +150,7 @@ impl Standby {
         if *is_listening {
             return Ok(());
         }
-        let address = &driver.local.section.listen;
+        let address = &driver.local.config.standby.listen;
         let socket = TcpListener::bind(address.as_str())
             .map_err(|error| io::Error::other(format!("cannot listen on {address} (`standby.listen`): {error}")))?;
         let bound = socket.local_addr()?;
@@ -167,7 +167,7 @@ impl Standby {
         match purpose {
             Purpose::Control | Purpose::Stream => self.0.driver.core().stored.secret.clone(),
             Purpose::Invited => self.0.driver.core().stored.valid_invitation(),
-            Purpose::Unattended => join::standing_secret(&self.0.driver.local.section).ok().flatten(),
+            Purpose::Unattended => join::standing_secret(&self.0.driver.local.config.standby).ok().flatten(),
         }
     }
 

@@ -14,7 +14,7 @@ mod span;
 use cpi::ids::TaskId;
 use export::{Exporter, SpanCounts};
 use node_api::time::now_ms;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_tasks::observer::SubmitObserver;
 use node_telemetry::metrics::Metrics;
 use otlp::Span;
@@ -42,7 +42,7 @@ impl Tracer {
     /// Unusable `OTEL_*` variables turn tracing off with an error in the log. They do not stop the node, because they
     /// are often set for all programs of a machine.
     pub fn open(
-        config: &NodeConfig,
+        config: &Config,
         metrics: &Metrics,
         stop: CancellationToken,
     ) -> Option<(Arc<Self>, impl Future<Output = ()> + use<>)> {

@@ -96,7 +96,7 @@ mod tests {
     use crate::Fault;
     use consensus_store::Records;
     use cpi::ids::TaskId;
-    use node_config::NodeConfig;
+    use node_config::Config;
     use node_telemetry::metrics::Metrics;
     use std::time::Duration;
 
@@ -104,7 +104,7 @@ mod tests {
     async fn an_owner_is_mailed_once_when_a_fault_opens_and_once_when_it_closes() {
         let folder = tempfile::tempdir().unwrap();
         let records = Records::open(folder.path()).unwrap();
-        let alerts = Alerts::open(&NodeConfig::default(), records, &Metrics::new()).unwrap();
+        let alerts = Alerts::open(&Config::default(), records, &Metrics::new()).unwrap();
         let (sender, mails) = std::sync::mpsc::channel();
         alerts.reach_owners_with(OwnerChannels {
             recipients_of: Box::new(|_| vec!["ana@example.org".to_owned()]),

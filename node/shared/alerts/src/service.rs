@@ -9,7 +9,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use node_api::alerts::{AlertDelivery, AlertDetails, AlertState, AlertView, NewAlert};
 use node_api::problem::{ApiError, Code};
 use node_api::time::timestamp;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_telemetry::metrics::Metrics;
 use node_webhook::Notify;
 use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge};
@@ -55,7 +55,7 @@ pub(crate) fn missing(id: u64) -> ApiError {
 
 impl Alerts {
     /// Loads the stored alerts and registers their metrics.
-    pub fn open(config: &NodeConfig, records: Records, metrics: &Metrics) -> Result<Self, StoreError> {
+    pub fn open(config: &Config, records: Records, metrics: &Metrics) -> Result<Self, StoreError> {
         let notify = |url: &str, secret: &str| Notify { url: url.to_owned(), secret: secret.to_owned() };
         let table = Table::load(&records)?;
         let unsent = table.all().filter(|row| row.alert.delivery == Some(AlertDelivery::Pending) && !row.was_queued);

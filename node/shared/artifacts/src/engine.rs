@@ -19,7 +19,7 @@ use adapter_contract::sync::lock;
 use adapter_contract::vault::{Vault, replace_file};
 use adapter_files::engine::{Backend, BucketSettings, MARKER, S3Bucket, SharedFolder};
 use moving::KEPT_ON_DISK;
-use node_config::internal::StorageSection;
+use node_config::StorageSection;
 use node_storage::gate::Closed;
 use ownership::Ownership;
 use probe::Health;

@@ -8,7 +8,7 @@ use node_alerts::Alerts;
 use node_billing::budgets::Budgets;
 use node_billing::tariffs::TariffService;
 use node_billing::{BasisLookup, BillingParts, Bookings, CreditNotes, Inbox, Settlements};
-use node_config::internal::BookingsSection;
+use node_config::BookingsSection;
 use node_credit::{Credit, CreditParts};
 use node_registry::dictionary::DictionaryService;
 use node_reports::{ReportParts, Reports};
@@ -30,7 +30,7 @@ pub(super) async fn billing(app: &mut App) -> anyhow::Result<()> {
     ));
     node_billing::tariffs::alerts::watch(negotiation, &alerts, &app.stop);
     let parts = BillingParts {
-        config: &app.config.released(),
+        config: &app.config,
         identity: consensus_billing::Identity { me: app.me, federation: app.membership.federation.id, key },
         inbox,
         records: app.records.clone(),
@@ -57,7 +57,7 @@ pub(super) async fn billing(app: &mut App) -> anyhow::Result<()> {
     app.provide(bookings.context("reading the bookings")?);
     let credit_notes = CreditNotes::new(accounts.clone(), app.mesh.clone(), alerts.clone());
     background::spawn("credit_notes", app.provide(credit_notes).run(app.stop.clone()));
-    let settlements = Settlements::new(app.provide(accounts), &app.config.released(), app.mesh.clone());
+    let settlements = Settlements::new(app.provide(accounts), &app.config, app.mesh.clone());
     background::spawn("settlements", settlements.clone().watch(move |event| alerts.raise(event), app.stop.clone()));
     app.late.billing.set(Arc::new(settlements.clone()));
     app.provide(settlements);

@@ -22,7 +22,7 @@ pub(super) async fn audit(app: &mut App) -> anyhow::Result<()> {
         registry: app.registry.clone(),
         mesh: app.mesh.clone(),
     };
-    let (audit, writer) = Audit::open(&app.config.released(), parts, &app.metrics).context("opening the audit log")?;
+    let (audit, writer) = Audit::open(&app.config, parts, &app.metrics).context("opening the audit log")?;
     audit.clone().serve_peers(&app.mesh);
     app.services.audit = Some(audit.log());
     background::spawn("audit", app.provide(audit).run(writer, app.stop.clone()));
@@ -30,7 +30,7 @@ pub(super) async fn audit(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn backup(app: &mut App) -> anyhow::Result<()> {
-    app.provide(Checkpoints::from_config(app.config.clone(), app.records.clone(), app.registry.clone()));
+    app.provide(Checkpoints::new(app.config.clone(), app.records.clone(), app.registry.clone()));
     Ok(())
 }
 
@@ -52,7 +52,7 @@ pub(super) async fn access(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn alerts(app: &mut App) -> anyhow::Result<()> {
-    app.provide(Alerts::open(&app.config.released(), app.records.clone(), &app.metrics).context("reading alerts")?);
+    app.provide(Alerts::open(&app.config, app.records.clone(), &app.metrics).context("reading alerts")?);
     Ok(())
 }
 
@@ -94,8 +94,7 @@ pub(super) async fn mail(app: &mut App) -> anyhow::Result<()> {
 
 pub(super) async fn guard(app: &mut App) -> anyhow::Result<()> {
     let alerts: Alerts = app.get()?;
-    let guard =
-        node_http::guard::Guard::new(&app.config.released(), app.records.clone(), move |event| alerts.raise(event));
+    let guard = node_http::guard::Guard::new(&app.config, app.records.clone(), move |event| alerts.raise(event));
     background::spawn("known_networks", app.provide(guard).maintain(app.stop.clone()));
     Ok(())
 }

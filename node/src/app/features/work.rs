@@ -11,7 +11,7 @@ use node_artifacts::projects::ProjectArtifacts;
 use node_billing::Inbox;
 use node_billing::budgets::StoredBudgets;
 use node_billing::tariffs::StoredTariffs;
-use node_config::internal::Config;
+use node_config::Config;
 use node_guests::{Guests, Trace};
 use node_http::ticket::TicketAuthority;
 use node_membership::roster::Members;
@@ -33,13 +33,13 @@ const PLANNED_STOP: (&str, Duration) = ("CAUSEWAY_PLANNED_STOP", Duration::from_
 
 /// Starts placement under the stored policy, tariffs and budgets. Billing and the tracer observe it from its first run.
 pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
-    let policy = StoredPolicy::load(&app.records, &app.config.released()).context("reading the scheduling policy")?;
+    let policy = StoredPolicy::load(&app.records, &app.config).context("reading the scheduling policy")?;
     let policy = app.provide(policy);
     let config = Config { negotiation: policy.config().negotiation, ..app.config.clone() };
 
     let dictionary: DictionaryService = app.get()?;
     let parts = PlacementParts {
-        config: config.released(),
+        config,
         me: app.me,
         federation: app.membership.federation,
         signing_key: Arc::new(app.identity.signing_key().clone()),
@@ -60,14 +60,14 @@ pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
     let funds = budgets.funds();
     app.stored_billing = Some((tariffs, budgets));
     let mut observers = Vec::from_iter(app.config.billing.enabled.then_some(inbox as Arc<dyn RunObserver>));
-    if let Some((tracer, exporter)) = Tracer::open(&app.config.released(), &app.metrics, app.stop.clone()) {
+    if let Some((tracer, exporter)) = Tracer::open(&app.config, &app.metrics, app.stop.clone()) {
         background::spawn("trace_export", exporter);
         observers.push(app.provide::<Arc<Tracer>>(tracer));
     }
     let trace = Arc::new(Trace::new(app.me, app.records.clone()));
     observers.push(trace.clone());
 
-    let placement = Placement::start_observed(parts, &config, Some(Arc::new(observers)), settings).await;
+    let placement = Placement::start(parts, Some(Arc::new(observers)), settings).await;
     let placement = app.provide(Arc::new(placement.context("starting task placement and execution")?));
     metrics::watch(&app.metrics, &placement.negotiation, &app.tasks, app.stop.clone());
     placement.negotiation.update(move |machine, _| machine.set_funds(funds)).await?;

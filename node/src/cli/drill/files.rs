@@ -8,7 +8,7 @@ use adapter_files::store::for_each;
 use cpi::ids::{ContentDigest, TaskId};
 use node_artifacts::projects::ProjectArtifacts;
 use node_artifacts::{ObjectStore as _, Readback};
-use node_config::internal::Config;
+use node_config::Config;
 use node_datasets::{BackedUpDataset, backed_up_datasets};
 use node_tasks::records::TaskRecords;
 use std::collections::{BTreeMap, BTreeSet};

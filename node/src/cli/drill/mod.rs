@@ -18,7 +18,7 @@ use node_backup::Backup;
 use node_cli::Context;
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::bytes;
-use node_config::internal::Config;
+use node_config::Config;
 use report::Report;
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -137,7 +137,7 @@ fn drill(file: &Path, arguments: &RestoreArgs, scratch: &Path, progress: &Progre
     let own_config = scratch.join("node.toml");
     std::fs::write(&own_config, &backup.config).with_context(|| format!("cannot write {}", own_config.display()))?;
     let config_file = arguments.config.as_deref().unwrap_or(&own_config);
-    let mut config = node_config::internal::load(Some(config_file), &arguments.set)?.config;
+    let mut config = node_config::load(Some(config_file), &arguments.set)?.config;
 
     let backup_bytes = if is_standard_stream(file) { 0 } else { file.metadata()?.len() };
     check_scratch(scratch, backup_bytes, &config)?;
@@ -146,7 +146,7 @@ fn drill(file: &Path, arguments: &RestoreArgs, scratch: &Path, progress: &Progre
     config.data.dir = scratch.join("data");
     config.adapters.host.vault = PathBuf::new();
     config.adapters.host.vault_key = PathBuf::new();
-    backup.restore(&config.released()).map_err(failed)?;
+    backup.restore(&config).map_err(failed)?;
 
     progress.proceed()?;
     let copy = state::load(&config, &mut report).context("a node would not start from this backup")?;

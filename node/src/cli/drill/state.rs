@@ -12,7 +12,7 @@ use node_api::audit::AuditDamage;
 use node_api::auth::ApiKey;
 use node_artifacts::{ArtifactStore, Engine};
 use node_audit::{OfflineOptions, verify_offline};
-use node_config::internal::Config;
+use node_config::Config;
 use node_identity::Identity;
 use node_membership::join::Membership;
 use node_scheduling::StoredPolicy;
@@ -77,7 +77,7 @@ fn check_features(config: &Config, records: &Records, vault: &Arc<Vault>, report
         report.projects = access.project_count();
         report.users = access.user_count();
     }
-    report.loaded("the scheduling policy", StoredPolicy::load(records, &config.released()));
+    report.loaded("the scheduling policy", StoredPolicy::load(records, config));
 
     let tasks = TaskRecords::new(records.clone());
     report.loaded("the open tasks", tasks.restore());

@@ -10,7 +10,7 @@ use node_cli::machine::{self, Machine};
 use node_cli::output::bytes;
 use node_cli::{CliError, Context, installed};
 use node_commands::{Address, Host};
-use node_config::internal::Config;
+use node_config::Config;
 use node_membership::join::Membership;
 use std::io::{IsTerminal as _, Write as _};
 use std::net::{IpAddr, SocketAddr};

@@ -6,8 +6,7 @@ use anyhow::Context as _;
 use cpi::dictionary::Dictionary;
 use node_cli::CliError;
 use node_commands::Host;
-use node_config::ConfigInput;
-use node_config::internal::Config;
+use node_config::{Config, ConfigInput};
 use node_membership::join::Membership;
 use serde_json::json;
 use std::io::Write as _;
@@ -41,7 +40,7 @@ impl ConfigFile {
 
     /// Returns the existing configuration, if there is one. Completes an attempt that ended right after admission.
     pub(super) fn existing(&self) -> Result<Option<Config>, CliError> {
-        let load = |path| node_config::internal::load(Some(path), &[]).map(|loaded| loaded.config);
+        let load = |path| node_config::load(Some(path), &[]).map(|loaded| loaded.config);
         let is_member = |config: Config| Membership::path(&config.data.dir).exists();
         if self.is_vacant() && self.staged_is_ours() && load(&self.staged).is_ok_and(is_member) {
             self.commit()?;
@@ -55,7 +54,7 @@ impl ConfigFile {
     fn is_vacant(&self) -> bool {
         let input = ConfigInput { file: Some(self.path.clone()), ..ConfigInput::default() };
         self.path.symlink_metadata().is_err()
-            || node_config::internal::load_from(&input).is_ok_and(|loaded| loaded.config == Config::default())
+            || node_config::load_from(&input).is_ok_and(|loaded| loaded.config == Config::default())
     }
 
     fn staged_is_ours(&self) -> bool {
@@ -79,7 +78,7 @@ impl ConfigFile {
             std::fs::File::open(self.folder())?.sync_all()
         };
         write().with_context(|| format!("cannot write {}", self.staged.display()))?;
-        Ok(node_config::internal::load(Some(&self.staged), &[])?.config)
+        Ok(node_config::load(Some(&self.staged), &[])?.config)
     }
 
     /// Gives the staged file its final name. A reference file is kept with the suffix `.dist`.

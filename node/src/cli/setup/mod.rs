@@ -23,7 +23,7 @@ use cpi::ids::RegionName;
 use invitations::Invitee;
 use node_cli::output::{Column, Kind, column};
 use node_cli::{CliError, Context, Exit, installed};
-use node_config::internal::Config;
+use node_config::Config;
 use node_membership::join::{Invitation, Membership, Token};
 use serde_json::json;
 use service::Service;
@@ -175,7 +175,7 @@ pub fn run(mut arguments: SetupArgs, context: &Context) -> Result<Exit, CliError
     let is_running = service::is_running(&config);
     node_cli::block_on(async {
         let client = is_running.then(|| context.on(&config.data.dir).client().ok()).flatten();
-        node_cli::prices::warn_of_node(client, &config.released(), output).await;
+        node_cli::prices::warn_of_node(client, &config, output).await;
         Ok(Exit::Ok)
     })?;
     let result = json!({

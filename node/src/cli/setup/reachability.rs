@@ -2,7 +2,7 @@
 
 use node_api::paths::ReachabilityView;
 use node_cli::{Client, Output};
-use node_config::internal::Config;
+use node_config::Config;
 use serde_json::json;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};

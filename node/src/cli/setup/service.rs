@@ -5,7 +5,7 @@ use nix::unistd::{User, geteuid};
 use node_api::node_file::NodeFile;
 use node_cli::installed::ProxyEnvironment;
 use node_cli::{CliError, Client, Exit, Output, Wanted};
-use node_config::internal::Config;
+use node_config::Config;
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::os::unix::process::CommandExt as _;

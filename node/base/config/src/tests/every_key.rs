@@ -1,9 +1,8 @@
-//! Every key works alike from the file, a variable and a flag, and survives printing and the released types.
+//! Every key works alike from the file, a variable and a flag, and survives printing and backups.
 
 use super::file;
-use crate::internal::{Config, Loaded, load_from, print};
 use crate::load::read;
-use crate::{ConfigInput, Detail, NodeConfig};
+use crate::{Config, ConfigInput, Detail, Loaded, load_from, print};
 use std::collections::BTreeMap;
 use toml::{Table, Value};
 
@@ -100,7 +99,7 @@ fn every_key_works_from_the_file_a_variable_and_a_flag() {
 }
 
 #[test]
-fn every_key_survives_printing_backups_and_the_released_type() {
+fn every_key_survives_printing_and_backups() {
     let lines: Vec<_> =
         reference().iter().map(|(key, default)| format!("{key} = {}", other_value(key, default))).collect();
     let loaded = read_text(&lines.join("\n"));
@@ -108,36 +107,7 @@ fn every_key_survives_printing_backups_and_the_released_type() {
     for detail in [Detail::Documented, Detail::Sources, Detail::Plain] {
         assert_eq!(read_text(&print(&loaded, detail)).config, loaded.config);
     }
-    assert_eq!(read_text(&loaded.config.to_table().to_string()).config, loaded.config);
-
-    let released = loaded.config.released();
-    let defaults = flatten(&Table::try_from(NodeConfig::default()).unwrap());
-    for (key, value) in flatten(&Table::try_from(&released).unwrap()) {
-        assert_ne!(defaults.get(&key), Some(&value), "{key}");
-    }
-    assert_eq!(Config::from_released(&released).released(), released);
-}
-
-#[test]
-fn the_released_type_reads_its_own_text() {
-    let config = NodeConfig::default();
-    assert_eq!(toml::from_str::<NodeConfig>(&config.to_toml()).unwrap(), config);
-}
-
-#[test]
-fn the_released_type_is_completed_from_its_source_file() {
-    let text = format!("pools = {POOLS}\ntransfers.streams = 2\nhttp.streams_max = 7");
-    let source = file(&text);
-    let mut expected = read_text(&text).config;
-    expected.source_file = Some(source.path().to_owned());
-
-    // The caller's value wins over the file's, although it is out of range.
-    expected.http.streams_max = 0;
-    assert_eq!(Config::complete(&expected.released()).unwrap(), expected);
-
-    std::fs::write(source.path(), "transfers.streams = 0").unwrap();
-    let error = Config::complete(&expected.released()).unwrap_err().to_string();
-    assert!(error.contains(".toml:1: `transfers.streams`"), "{error}");
+    assert_eq!(read_text(&loaded.config.to_toml()).config, loaded.config);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use node_api::problem::ApiError;
 use node_api::time::timestamp;
-use node_config::NodeConfig;
+use node_config::Config;
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
@@ -31,7 +31,7 @@ pub(super) struct Logins {
 }
 
 impl Logins {
-    pub fn new(config: &NodeConfig) -> Self {
+    pub fn new(config: &Config) -> Self {
         let passwords = Mutex::new(Passwords::new(&config.rate_limits, &config.alerts));
         Self { passwords, queues: Mutex::new(LruCache::new(QUEUES_MAX)) }
     }
@@ -92,7 +92,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn concurrent_logins_succeed_and_concurrent_guesses_stop_before_the_hash() {
         let folder = tempfile::tempdir().unwrap();
-        let guard = Guard::new(&NodeConfig::default(), consensus_store::Records::open(folder.path()).unwrap(), drop);
+        let guard = Guard::new(&Config::default(), consensus_store::Records::open(folder.path()).unwrap(), drop);
         let gate = PasswordGate(Some((guard, "192.0.2.1".parse().unwrap())));
         for (is_right, expected) in [(true, 40), (false, 5)] {
             let hashed = std::cell::Cell::new(0);

@@ -32,7 +32,7 @@ use node_api::alerts::NewAlert;
 use node_api::auth::CALLBACK_ROUTE;
 use node_api::problem::{ApiError, Code};
 use node_api::time::timestamp;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_storage::gate::{Action, allows};
 use node_telemetry::spawn::spawn_blocking;
 use probes::Probes;
@@ -76,7 +76,7 @@ struct Inner {
 
 impl Guard {
     /// Creates the guard. `raise` receives every suspicious event, so it must be fast and merge repeats.
-    pub fn new(config: &NodeConfig, records: Records, raise: impl Fn(NewAlert) + Send + Sync + 'static) -> Self {
+    pub fn new(config: &Config, records: Records, raise: impl Fn(NewAlert) + Send + Sync + 'static) -> Self {
         Self(Shared::new(Inner {
             trusted_proxies: config.proxy.networks(),
             limits: Limits::new(&config.rate_limits, &config.http),

@@ -7,7 +7,7 @@ use cpi::ids::ContentDigest;
 use cpi::resource::{ComputeClass, PoolSpec, PriceList};
 use node_api::additions::{AddAdapter, PlatformKind, PriceChanges, credential_name};
 use node_api::problem::{ApiError, Code};
-use node_config::{PluginSection, validate};
+use node_config::{PluginSection, Pool, validate};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -175,12 +175,13 @@ pub(super) fn registration(
     let before = plugins.registration(&name).map(|before| before.pools).unwrap_or_default();
     let mut node = plugins.current_config();
     node.adapters.plugin.retain(|other| other.name != name);
-    node.pools.retain(|pool| !before.contains(pool));
+    node.pools.retain(|pool| !before.contains(&pool.spec()));
     let given = plugin.config.remove(PARTITIONS).and_then(|map| map.as_object().cloned()).unwrap_or_default();
     let (mut pools, mut partitions, mut remarks) = (Vec::<PoolSpec>::new(), Map::new(), Vec::new());
     let mut unmatched: Vec<&String> = request.pools.iter().collect();
     for found in discovered {
-        let is_taken = |name: &str| node.pools.iter().chain(&pools).any(|pool| pool.name == name);
+        let is_taken =
+            |name: &str| node.pools.iter().any(|pool| pool.name == name) || pools.iter().any(|pool| pool.name == name);
         let mapped = given.iter().find(|(_, partition)| **partition == *found.name).map(|(pool, _)| pool.clone());
         let pool = mapped.unwrap_or_else(|| pool_name(&found.name, &name, is_taken));
         let previous = before.iter().find(|previous| previous.name == pool);
@@ -254,7 +255,7 @@ pub(super) fn registration(
         keep_nodes_apart(&mut plugin.config, &pools);
     }
     node.adapters.plugin.push(plugin.clone());
-    node.pools.extend(pools.iter().cloned());
+    node.pools.extend(pools.iter().cloned().map(Pool::new));
     match validate(&node).first() {
         Some(problem) => Err(problem.message.clone()),
         None => Ok((Registration { plugin, pools }, remarks)),

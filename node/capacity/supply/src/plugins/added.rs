@@ -11,7 +11,7 @@ use adapter_contract::vault::{Secret, Vault, WriteVaultError};
 use adapter_host::{AddPluginError, HostConfig, PluginHost, PluginSpec, Timing};
 use cpi::ids::ContentDigest;
 use node_api::additions::{PlatformKind, credential_name};
-use node_config::{NodeConfig, PluginSection};
+use node_config::{Config, PluginSection};
 use node_storage::{Table, tables};
 use node_tasks::negotiation::NegotiationHandle;
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,7 @@ pub(crate) enum InstallError {
 }
 
 /// Finds and hashes a platform's plugin, next to the node's program or in `plugins_dir`. Blocks on the disk.
-pub(crate) fn installed_program(config: &NodeConfig, kind: PlatformKind) -> Result<(PathBuf, ContentDigest), String> {
+pub(crate) fn installed_program(config: &Config, kind: PlatformKind) -> Result<(PathBuf, ContentDigest), String> {
     let own = std::env::current_exe().map_err(|error| format!("cannot find the node's program: {error}"))?;
     let next_to_node = own.with_file_name(kind.program());
     let in_folder = super::settings::plugins_dir(config).map(|folder| folder.join(kind.program()));
@@ -49,7 +49,7 @@ pub(crate) fn installed_program(config: &NodeConfig, kind: PlatformKind) -> Resu
 }
 
 /// All registrations, the added ones with the program that is installed now.
-pub(super) fn registrations(config: &NodeConfig, rows: &PluginRows) -> Result<Vec<Registration>, PluginRowsError> {
+pub(super) fn registrations(config: &Config, rows: &PluginRows) -> Result<Vec<Registration>, PluginRowsError> {
     let mut all = rows.all()?;
     for row in ADDED.rows(rows.records()).values() {
         let row = row?;
@@ -64,7 +64,7 @@ pub(super) fn registrations(config: &NodeConfig, rows: &PluginRows) -> Result<Ve
 
 impl Plugins {
     /// The configuration, with the registered plugins and all pools.
-    pub(crate) fn current_config(&self) -> NodeConfig {
+    pub(crate) fn current_config(&self) -> Config {
         lock(&self.config).clone()
     }
 

@@ -9,7 +9,7 @@ use super::settings::gateway_config;
 use adapter_contract::vault::replace_file;
 use adapter_runner::{GatewayError, RunnerGateway};
 use node_api::additions::GatewayAddress;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_storage::{Table, tables};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
@@ -90,7 +90,7 @@ fn url_at(address: &GatewayAddress, host: &str) -> String {
 }
 
 /// Call it on a standby. Unless the gateway was added on this machine, it is served at `host` after a takeover.
-pub fn serve_added_gateway_at(config: &NodeConfig, host: &str) -> std::io::Result<()> {
+pub fn serve_added_gateway_at(config: &Config, host: &str) -> std::io::Result<()> {
     let file = config.data.dir.join(HOST_FILE);
     if file.exists() { Ok(()) } else { replace_file(&file, host.as_bytes()) }
 }
@@ -98,7 +98,7 @@ pub fn serve_added_gateway_at(config: &NodeConfig, host: &str) -> std::io::Resul
 /// Writes the certificates that are missing. Returns the gateway's address on this machine, and the names of its
 /// certificate and key.
 fn prepare(
-    config: &NodeConfig,
+    config: &Config,
     folder: &Path,
     added: GatewayAddress,
     is_new: bool,
@@ -129,7 +129,7 @@ fn prepare(
 }
 
 /// Opens a gateway at `address`. It gets a new certificate if it `is_new`, or if the files were not restored.
-async fn open(config: &NodeConfig, address: GatewayAddress, is_new: bool) -> Result<OpenGateway, GatewayError> {
+async fn open(config: &Config, address: GatewayAddress, is_new: bool) -> Result<OpenGateway, GatewayError> {
     let invalid = |why: String| GatewayError::Tls { why };
     check_address(&address).map_err(invalid)?;
     let folder = config.plugins_dir().join("gateway-tls");
@@ -151,7 +151,7 @@ async fn open(config: &NodeConfig, address: GatewayAddress, is_new: bool) -> Res
 }
 
 /// Opens the stored gateway at the node's start, unless the configuration has its own.
-pub(super) async fn reopen(config: &NodeConfig, rows: &PluginRows) -> Result<Option<OpenGateway>, super::PluginsError> {
+pub(super) async fn reopen(config: &Config, rows: &PluginRows) -> Result<Option<OpenGateway>, super::PluginsError> {
     let stored = GATEWAY.get(rows.records(), &()).map_err(PluginRowsError::from)?;
     match stored.filter(|_| gateway_config(config).is_none()) {
         Some(address) => Ok(Some(open(config, address, false).await?)),
@@ -222,13 +222,13 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join("gateway-tls");
         let [first, second] = ["a", "b"].map(|name| {
-            let mut config = NodeConfig::default();
+            let mut config = Config::default();
             config.data.dir = root.path().join(name);
             std::fs::create_dir(&config.data.dir).unwrap();
             config
         });
         let added = GatewayAddress { listen: "192.0.2.1:7490".to_owned(), url: "https://a.example:443".to_owned() };
-        let open = |config: &NodeConfig, is_new: bool| prepare(config, &folder, added.clone(), is_new).unwrap();
+        let open = |config: &Config, is_new: bool| prepare(config, &folder, added.clone(), is_new).unwrap();
         let read = |name: &str| std::fs::read_to_string(folder.join(name)).unwrap();
         assert_eq!(open(&first, true), (added.clone(), ["cert.pem", "key.pem"]));
         let (authority, certificate) = (read("ca.pem"), read("cert.pem"));

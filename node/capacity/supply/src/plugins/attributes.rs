@@ -49,7 +49,7 @@ impl Plugins {
 
     /// The network of a pool, if the configuration or the operator has chosen one.
     pub fn network_of(&self, pool: &str) -> Option<Network> {
-        lock(&self.config).pool_networks.get(pool).copied()
+        lock(&self.config).pools.iter().find(|entry| entry.name == pool)?.network
     }
 
     /// Whether the configuration has the node maintain the identifiers of pools that are not defined at run time.

@@ -1,13 +1,13 @@
 //! The built-in backends. `local` starts with its first pool, because it claims user ids and starts a launcher.
 
 use adapter_builtin::fake::{FakeAdapter, FakeScript};
-use adapter_builtin::local::{ChipsFile, DeviceOptions, LocalAdapter, OpenLocalError, SandboxOptions};
+use adapter_builtin::local::{ChipsFile, LocalAdapter, OpenLocalError};
 use adapter_contract::contract::Adapter as _;
 use adapter_contract::limits::PoolLimits;
 use cpi::resource::PoolSpec;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_runs::backends::Backends;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -15,12 +15,8 @@ use std::sync::Arc;
 pub(super) struct Builtin {
     /// This program, which is also the runs' supervisor.
     pub(super) supervisor_exe: PathBuf,
-    pub(super) devices: DeviceOptions,
-    pub(super) sandbox: SandboxOptions,
     /// Pools that must decline other regions' tasks, each with the reason.
     pub(super) own_only_pools: BTreeMap<String, String>,
-    /// The `local` pools that run tasks with `user: root`.
-    pub(super) root_pools: BTreeSet<String>,
     local: Option<Arc<LocalAdapter>>,
     fake: Option<Arc<FakeAdapter>>,
 }
@@ -40,22 +36,19 @@ impl Builtin {
     }
 
     /// Starts the backends that `config` needs, and gives them their pools. A failure changes nothing.
-    pub(super) async fn configure(&mut self, config: &NodeConfig, backends: &Backends) -> Result<(), OpenLocalError> {
+    pub(super) async fn configure(&mut self, config: &Config, backends: &Backends) -> Result<(), OpenLocalError> {
         let pools = config.pools_of("local");
         if self.local.is_none() && config.adapters.local.enabled && !pools.is_empty() {
             let settings = config.local_backend(&self.supervisor_exe);
             let mut options = config.local_options();
-            options.accelerators.devices = self.devices.clone();
             options.accelerators.chips_file =
                 config.source_file.clone().map(|path| ChipsFile { path, table: "adapters.local.devices" });
-            options.sandbox = self.sandbox.clone();
-            options.images.root_pools.clone_from(&self.root_pools);
             let local = Arc::new(LocalAdapter::with_options(settings, options).await?);
             backends.insert("local", local.clone());
             self.local = Some(local);
         }
         if let Some(local) = &self.local {
-            local.set_networks(config.pool_networks.clone());
+            local.set_networks(config.pool_networks());
             let before = std::mem::take(&mut self.own_only_pools);
             for pool in pools.iter().filter(|_| config.adapters.local.require_isolation) {
                 let gaps = local.unenforced(&pool.name).join("; ");

@@ -10,7 +10,7 @@ use cpi::resource::{Firmness, PoolSpec, ServerClass, VolumePlace};
 use cpi::task::job::JobFeatures;
 use node_api::collection::ClassField;
 use node_api::time::timestamp;
-use node_config::NodeConfig;
+use node_config::{Config, Pool};
 use node_runs::backends::Backends;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -119,8 +119,8 @@ impl InventoryState {
     }
 
     /// The pools that declare no classes and whose plugin has not reported since the node started.
-    pub(super) fn awaited_pools(&self, config: &NodeConfig) -> BTreeSet<String> {
-        let is_awaited = |pool: &&PoolSpec| {
+    pub(super) fn awaited_pools(&self, config: &Config) -> BTreeSet<String> {
+        let is_awaited = |pool: &&Pool| {
             pool.classes.is_empty()
                 && !self.reported_at.contains_key(&pool.backend)
                 && config.adapters.plugin.iter().any(|plugin| plugin.name == pool.backend)

@@ -13,7 +13,7 @@ use crate::workers::Workers;
 use adapter_contract::vault::{OpenVaultError, Vault};
 use adapter_host::{
     AddPluginError, Authority, AuthorityError, ContainersConfig, HostConfig, ImageSpec, Launch, OpenListenerError,
-    PluginHost, Versions, WorkerSettings,
+    PluginHost, Versions,
 };
 use adapter_runner::{GatewayError, RunnerGateway};
 use arc_swap::ArcSwap;
@@ -22,7 +22,7 @@ use consensus_core::negotiation::OwnPool;
 use consensus_store::{Records, StoreError};
 use cpi::dictionary::Dictionary;
 use cpi::resource::{ComputeClass, PoolSpec, ServerClass};
-use node_config::{NodeConfig, validate};
+use node_config::{Config, Pool, validate};
 use node_runs::backends::Backends;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -64,7 +64,7 @@ pub struct Plugins {
     pub(super) backends: Backends,
     pub(super) rows: PluginRows,
     /// The configuration, extended with the plugins registered at runtime.
-    pub(super) config: Shared<Mutex<NodeConfig>>,
+    pub(super) config: Shared<Mutex<Config>>,
     /// Names of the plugins in the configuration file.
     pub(super) configured: BTreeSet<String>,
     /// The pools defined at run time. `config` includes them.
@@ -96,23 +96,11 @@ impl Plugins {
     /// Sets up the configured and registered plugins, without starting them, and adds their adapters to `backends`.
     /// Resources that they create on platforms are labelled with `owner`.
     pub async fn open(
-        config: &NodeConfig,
+        config: &Config,
         records: Records,
         dictionary: Arc<dyn Fn() -> Arc<Dictionary> + Send + Sync>,
         backends: Backends,
         owner: String,
-    ) -> Result<Arc<Self>, PluginsError> {
-        Self::open_with(config, records, dictionary, backends, owner, WorkerSettings::default()).await
-    }
-
-    /// Like [`Self::open`], with the settings that workers receive when they connect.
-    pub async fn open_with(
-        config: &NodeConfig,
-        records: Records,
-        dictionary: Arc<dyn Fn() -> Arc<Dictionary> + Send + Sync>,
-        backends: Backends,
-        owner: String,
-        worker_settings: WorkerSettings,
     ) -> Result<Arc<Self>, PluginsError> {
         let (vault, key) = config.vault_files();
         let vault = Arc::new(Vault::open(&vault, &key)?);
@@ -125,7 +113,7 @@ impl Plugins {
             vault: Some(Arc::clone(&vault)),
             knows_chip: Arc::new(move |chip| current().chips.get(&chip.model).is_some()),
         })?;
-        let host = host.owned_by(owner).with_worker_settings(worker_settings);
+        let host = host.owned_by(owner).with_worker_settings(config.local_sandbox().into());
         let mut gateway = None;
         let host = match gateway_config(config) {
             Some(settings) => {
@@ -174,7 +162,7 @@ impl Plugins {
             let name = registration.plugin.name.clone();
             let mut with = config.clone();
             with.adapters.plugin.push(registration.plugin);
-            with.pools.extend(registration.pools);
+            with.pools.extend(registration.pools.into_iter().map(Pool::new));
             match validate(&with).first() {
                 None => config = with,
                 // The configuration has changed since the plugin was registered.
@@ -183,7 +171,7 @@ impl Plugins {
                 }
             }
         }
-        backends.set_pools(config.pools.clone());
+        backends.set_pools(config.pool_specs());
         for section in &config.adapters.plugin {
             let adapter = host.add(spec_of(&config, section), config.pools_of(&section.name))?;
             backends.insert(&section.name, Arc::new(adapter));
@@ -204,8 +192,10 @@ impl Plugins {
         let host = Arc::new(host);
         let workers = Workers::open(Arc::clone(&host), rows.clone(), config.plugin_address(), hosts)?;
         let seen = InventoryState::default();
-        let pools = own_pools(&config.pools, &backends, &seen);
-        Ok(Arc::new(Self {
+        let pools = own_pools(&config.pool_specs(), &backends, &seen);
+        let require_chips = config.pool_names(|pool| pool.require_chips);
+        let software = config.pool_software();
+        let plugins = Arc::new(Self {
             host: Shared::new(host),
             workers: Shared::new(workers),
             vault,
@@ -223,13 +213,15 @@ impl Plugins {
             sent_pools: Shared::new(ArcSwap::from_pointee(pools)),
             others: Shared::default(),
             swapped: Shared::new(tokio::sync::Mutex::new(swapped)),
-            require_chips: Mutex::default(),
+            require_chips: Mutex::new((require_chips, BTreeSet::new())),
             software: Mutex::default(),
             market: Shared::new(market),
             sending: tokio::sync::Mutex::default(),
             registering: tokio::sync::Mutex::default(),
             registered: Notify::new(),
-        }))
+        });
+        plugins.set_software_by_config(software);
+        Ok(plugins)
     }
 
     /// The host that supervises plugin processes.
@@ -283,7 +275,7 @@ impl Plugins {
     pub(crate) fn inventory(&self) -> (Vec<(PoolSpec, InventorySource)>, Arc<StoredPools>) {
         let (declared, stored, has_manual) = {
             let config = lock(&self.config);
-            (config.pools.clone(), self.stored(), is_manual(&config, MANUAL))
+            (config.pool_specs(), self.stored(), is_manual(&config, MANUAL))
         };
         let seen = lock(&self.seen);
         let current = |pool: PoolSpec| match seen.reported_classes(&pool) {

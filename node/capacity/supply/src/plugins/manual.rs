@@ -6,7 +6,7 @@ use adapter_contract::contract::Adapter;
 use adapter_runner::RunnerGateway;
 use consensus_core::negotiation::duration_in_words;
 use cpi::resource::PoolSpec;
-use node_config::NodeConfig;
+use node_config::{Config, Pool};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,11 +25,11 @@ pub trait ManualBackend: Adapter {
 }
 
 /// Whether `backend` means the built-in manual backend. A plugin of that name takes precedence.
-pub(super) fn is_manual(config: &NodeConfig, backend: &str) -> bool {
+pub(super) fn is_manual(config: &Config, backend: &str) -> bool {
     backend == MANUAL && config.adapters.plugin.iter().all(|plugin| plugin.name != MANUAL)
 }
 
-fn manual_pools(config: &NodeConfig) -> impl Iterator<Item = &PoolSpec> {
+fn manual_pools(config: &Config) -> impl Iterator<Item = &Pool> {
     config.pools.iter().filter(|pool| is_manual(config, &pool.backend))
 }
 
@@ -44,7 +44,7 @@ impl Plugins {
     }
 
     /// Lists the manual backend if `config` has a pool for it.
-    pub(super) fn list_manual(&self, config: &NodeConfig) {
+    pub(super) fn list_manual(&self, config: &Config) {
         let is_needed = manual_pools(config).next().is_some() && self.backends.get(MANUAL).is_none();
         if let Some(backend) = self.manual.get().filter(|_| is_needed) {
             self.backends.insert(MANUAL, backend.clone());
@@ -52,7 +52,7 @@ impl Plugins {
     }
 
     /// The lead time of each manual pool in `config`.
-    pub(super) fn lead_times(&self, config: &NodeConfig) -> BTreeMap<String, u64> {
+    pub(super) fn lead_times(&self, config: &Config) -> BTreeMap<String, u64> {
         let pools: Vec<&str> = manual_pools(config).map(|pool| pool.name.as_str()).collect();
         let backend = self.manual.get().filter(|_| !pools.is_empty());
         backend.map(|backend| backend.ready_in_ms(&pools)).unwrap_or_default()

@@ -5,7 +5,7 @@ use super::rows::{Registration, Swapped};
 use super::settings::spec_of;
 use adapter_host::AddPluginError;
 use consensus_store::StoreError;
-use node_config::{ConfigProblem, validate};
+use node_config::{ConfigProblem, Pool, validate};
 use node_tasks::negotiation::NegotiationHandle;
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ impl Plugins {
         let mut with = lock(&self.config).clone();
         let name = registration.plugin.name.clone();
         with.adapters.plugin.push(registration.plugin.clone());
-        with.pools.extend(registration.pools.iter().cloned());
+        with.pools.extend(registration.pools.iter().cloned().map(Pool::new));
         let mut problems = validate(&with);
         for (at, pool) in registration.pools.iter().enumerate() {
             if pool.backend != name {
@@ -94,7 +94,7 @@ impl Plugins {
             let _ = self.host.remove(&name).await;
             return Err(error.into());
         }
-        self.backends.set_pools(with.pools.clone());
+        self.backends.set_pools(with.pool_specs());
         self.backends.insert(&name, Arc::new(adapter));
         *lock(&self.config) = with;
         // The negotiator forgets other users' usage of removed pools, so resend it.
@@ -121,7 +121,7 @@ impl Plugins {
             let mut config = lock(&self.config);
             config.adapters.plugin.retain(|plugin| plugin.name != name);
             config.pools.retain(|pool| pool.backend != name);
-            config.pools.clone()
+            config.pool_specs()
         };
         self.backends.remove(name);
         self.backends.set_pools(declared);

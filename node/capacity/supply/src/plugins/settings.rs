@@ -3,16 +3,16 @@
 use adapter_host::{ImageSpec, Launch, PluginSpec, ProgramSpec, Timing, discover};
 use adapter_runner::{GatewayConfig, GatewayTls};
 use cpi::ids::ContentDigest;
-use node_config::{NodeConfig, PluginSection};
+use node_config::{Config, PluginSection};
 use std::path::PathBuf;
 
-pub(super) fn plugins_dir(config: &NodeConfig) -> Option<PathBuf> {
+pub(super) fn plugins_dir(config: &Config) -> Option<PathBuf> {
     let folder = &config.adapters.host.plugins_dir;
     (!folder.as_os_str().is_empty()).then(|| folder.clone())
 }
 
 /// Converts a plugin's configuration entry to the host's spec.
-pub(super) fn spec_of(config: &NodeConfig, section: &PluginSection) -> PluginSpec {
+pub(super) fn spec_of(config: &Config, section: &PluginSection) -> PluginSpec {
     let launch = match (section.sha256, &section.image) {
         (None, _) => Launch::Dialled,
         (Some(sha256), Some(image)) => {
@@ -32,7 +32,7 @@ pub(super) fn spec_of(config: &NodeConfig, section: &PluginSection) -> PluginSpe
 }
 
 /// Resolves a plugin's program. Without a `path`, it is looked up in the plugin folder.
-fn program_of(config: &NodeConfig, section: &PluginSection, sha256: ContentDigest) -> ProgramSpec {
+fn program_of(config: &Config, section: &PluginSection, sha256: ContentDigest) -> ProgramSpec {
     let mut args = section.args.clone();
     let path = section.path.clone().unwrap_or_else(|| {
         let folder = &config.adapters.host.plugins_dir;
@@ -51,7 +51,7 @@ fn program_of(config: &NodeConfig, section: &PluginSection, sha256: ContentDiges
 }
 
 /// Returns the runner gateway's settings, if it is enabled.
-pub(super) fn gateway_config(config: &NodeConfig) -> Option<GatewayConfig> {
+pub(super) fn gateway_config(config: &Config) -> Option<GatewayConfig> {
     let section = &config.adapters.desk;
     let listen = section.listen.parse().ok()?;
     let tls = (!section.tls_cert.as_os_str().is_empty()).then(|| GatewayTls {
@@ -73,7 +73,7 @@ pub(super) fn gateway_config(config: &NodeConfig) -> Option<GatewayConfig> {
     })
 }
 
-pub(super) fn timing(config: &NodeConfig) -> Timing {
+pub(super) fn timing(config: &Config) -> Timing {
     let host = &config.adapters.host;
     Timing {
         start_ms: host.start_ms,

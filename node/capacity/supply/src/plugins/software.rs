@@ -4,8 +4,7 @@ use super::manager::{Plugins, lock};
 use consensus_core::catalogue::PoolSoftware;
 use cpi::resource::{PoolSpec, ServerClass};
 use cpi::task::job::{Architecture, JobFeatures};
-use node_config::Network;
-use node_config::internal::SoftwareSettings;
+use node_config::{Network, SoftwareSettings};
 use std::collections::BTreeMap;
 
 /// The makers of the dictionary's Arm processors.
@@ -29,8 +28,8 @@ impl Settings {
 }
 
 impl Plugins {
-    /// Sets the software of the configured pools. Call it before the negotiator starts.
-    pub fn set_software_by_config(&self, pools: BTreeMap<String, SoftwareSettings>) {
+    /// Sets the software of the configured pools.
+    pub(super) fn set_software_by_config(&self, pools: BTreeMap<String, SoftwareSettings>) {
         lock(&self.software).configured = pools;
         self.share_default_images();
     }
@@ -55,7 +54,7 @@ impl Plugins {
     /// What the catalogue states about each pool's software.
     pub(super) fn pool_software(&self) -> BTreeMap<String, PoolSoftware> {
         let mut all_settings = lock(&self.software).all();
-        let networks = lock(&self.config).pool_networks.clone();
+        let networks = lock(&self.config).pool_networks();
         let mut all = BTreeMap::new();
 
         for pool in self.backends.pools() {

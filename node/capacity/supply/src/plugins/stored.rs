@@ -10,7 +10,7 @@ use cpi::resource::{PoolSpec, PriceList};
 use cpi::task::job::JobFeatures;
 use node_api::collection::ClassField;
 use node_api::hosts::NODE_HOST;
-use node_config::{NodeConfig, validate};
+use node_config::{Config, Pool, validate};
 use node_tasks::negotiation::NegotiationHandle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -79,16 +79,11 @@ impl Plugins {
 
     /// The pools of the configuration file and of registered plugins.
     pub fn configured_pools(&self) -> Vec<PoolSpec> {
-        self.config_with([]).pools
+        self.config_with([]).pool_specs()
     }
 
-    /// Sets the configured pools that keep their servers with chips for tasks with chips. Call it before the negotiator
-    /// starts.
-    pub fn require_chips_by_config(&self, pools: BTreeSet<String>) {
-        lock(&self.require_chips).0 = pools;
-    }
-
-    /// Replaces the other such pools. Follow it with [`Self::announce_stored`] once the negotiator runs.
+    /// Replaces the run-time pools that keep their servers with chips for tasks with chips. Follow it with
+    /// [`Self::announce_stored`] once the negotiator runs.
     pub fn require_chips_by_setting(&self, pools: BTreeSet<String>) {
         lock(&self.require_chips).1 = pools;
     }
@@ -99,20 +94,14 @@ impl Plugins {
         by_config.contains(pool) || by_setting.contains(pool)
     }
 
-    /// Sets the `local` pools that run tasks with `user: root`. Call it before the first [`Self::set_stored`].
-    pub async fn allow_root(&self, pools: BTreeSet<String>) {
-        self.builtin.lock().await.root_pools = pools;
-    }
-
     /// The configuration with `pools` in place of the current run-time pools.
-    fn config_with<'a>(&self, pools: impl IntoIterator<Item = &'a PoolSpec>) -> NodeConfig {
+    fn config_with<'a>(&self, pools: impl IntoIterator<Item = &'a PoolSpec>) -> Config {
         let (mut config, stored) = {
             let config = lock(&self.config);
             (config.clone(), self.stored())
         };
         config.pools.retain(|pool| !stored.pools.contains_key(&pool.name));
-        config.pool_networks.retain(|pool, _| !stored.pools.contains_key(pool));
-        config.pools.extend(pools.into_iter().cloned());
+        config.pools.extend(pools.into_iter().cloned().map(Pool::new));
         config
     }
 
@@ -133,17 +122,6 @@ impl Plugins {
         self.builtin.lock().await.supervisor_exe = program;
     }
 
-    /// Sets the devices of `local` runs. Call it before the first [`Self::set_stored`].
-    pub async fn set_local_devices(&self, devices: adapter_builtin::local::DeviceOptions) {
-        self.builtin.lock().await.devices = devices;
-    }
-
-    /// Sets the system call filter and the closed addresses of `local` runs. Call it before the first
-    /// [`Self::set_stored`].
-    pub async fn set_local_sandbox(&self, sandbox: adapter_builtin::local::SandboxOptions) {
-        self.builtin.lock().await.sandbox = sandbox;
-    }
-
     /// Replaces the run-time pools, which must be valid, and starts the built-in backends that are needed. Call it once
     /// before the negotiator starts, and follow later calls with [`Self::announce_stored`].
     pub async fn set_stored(&self, stored: StoredPools) -> Result<(), StoredPoolsError> {
@@ -153,7 +131,10 @@ impl Plugins {
         pools.sort_by_key(|pool| stored.restrictions.closed_pools.contains(&pool.name));
         let before = lock(&self.config).clone();
         let mut after = self.config_with(pools);
-        after.pool_networks.extend(self.stated_networks(&stored));
+        let networks = self.stated_networks(&stored);
+        for pool in &mut after.pools {
+            pool.network = networks.get(&pool.name).copied().or(pool.network);
+        }
         let mut restarted = Vec::new();
         let mut applied = self.restart_plugins(&before, &after, &mut restarted).await;
         if applied.is_ok() {
@@ -167,7 +148,7 @@ impl Plugins {
         }
         self.list_manual(&after);
         self.list_workers(&after);
-        self.backends.set_pools(after.pools.clone());
+        self.backends.set_pools(after.pool_specs());
         {
             let backends: BTreeSet<_> = after.pools.iter().map(|pool| (&pool.name, &pool.backend)).collect();
             let kept = before.pools.iter().filter(|pool| backends.contains(&(&pool.name, &pool.backend)));
@@ -193,12 +174,12 @@ impl Plugins {
     /// Restarts the plugins whose pools differ, and lists them in `restarted`.
     async fn restart_plugins(
         &self,
-        before: &NodeConfig,
-        after: &NodeConfig,
+        before: &Config,
+        after: &Config,
         restarted: &mut Vec<String>,
     ) -> Result<(), StoredPoolsError> {
         // Plugins do not use prices, so a new price needs no restart.
-        let hardware = |config: &NodeConfig, plugin: &str| -> BTreeMap<String, PoolSpec> {
+        let hardware = |config: &Config, plugin: &str| -> BTreeMap<String, PoolSpec> {
             let unpriced = |pool| PoolSpec { price: PriceList::default(), carbon_g_per_kwh: None, ..pool };
             config.pools_of(plugin).into_iter().map(|pool| (pool.name.clone(), unpriced(pool))).collect()
         };
@@ -236,9 +217,10 @@ impl Plugins {
         let builtin = self.builtin.lock().await;
         let local_limits = builtin.local_limits().await;
         let (config, own_only_pools) = (lock(&self.config), builtin.own_only_pools.clone());
+        let pools = config.pool_specs();
         for pool in builtin.local_pools() {
             let reported_pools = &mut lock(&self.seen).reported_pools;
-            if config.pools.contains(&pool) {
+            if pools.contains(&pool) {
                 reported_pools.remove(&pool.name)
             } else {
                 reported_pools.insert(pool.name.clone(), pool)
@@ -246,10 +228,8 @@ impl Plugins {
         }
         lock(&self.seen).limits.insert("local".to_owned(), local_limits);
         let ready_in_ms = self.lead_times(&config);
-        let mut job_features = job_features(&config.pools, &self.backends);
-        for pool in
-            config.pools.iter().filter(|pool| pool.backend == "local" && !builtin.root_pools.contains(&pool.name))
-        {
+        let mut job_features = job_features(&pools, &self.backends);
+        for pool in config.pools.iter().filter(|pool| pool.backend == "local" && !pool.allow_root) {
             job_features.entry(pool.name.clone()).and_modify(|all| *all = all.without(JobFeatures::ROOT));
         }
         for pool in config.pools.iter().filter(|pool| pool.backend == node_api::workers::WORKERS_BACKEND) {
@@ -264,11 +244,11 @@ impl Plugins {
         }
         let closed_servers = self.refresh_worker_pools(&config);
         let seen = lock(&self.seen);
-        stored.closed_pools.extend(seen.closed_pools(&config.pools));
-        let (limits, awaited_pools) = (seen.platform_limits(&config.pools), seen.awaited_pools(&config));
+        stored.closed_pools.extend(seen.closed_pools(&pools));
+        let (limits, awaited_pools) = (seen.platform_limits(&pools), seen.awaited_pools(&config));
         let restrictions =
             Restrictions { own_only_pools, ready_in_ms, closed_servers, job_features, limits, awaited_pools, ..stored };
-        (config.pools.clone(), restrictions)
+        (pools, restrictions)
     }
 
     /// Sends the current pools and restrictions to the negotiator. After an error, the monitoring loop retries.

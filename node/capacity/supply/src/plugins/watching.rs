@@ -144,7 +144,7 @@ impl Plugins {
         }
         let Some(mut platform) = listed? else { return Ok(()) };
 
-        let declared = lock(&self.config).pools.clone();
+        let declared = lock(&self.config).pool_specs();
         let pools = shared_pools(&declared, &self.backends, &lock(&self.seen), name);
         if pools.is_empty() {
             return Ok(());

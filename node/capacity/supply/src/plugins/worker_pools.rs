@@ -6,15 +6,15 @@ use consensus_core::negotiation::ClosedServers;
 use cpi::resource::{PoolSpec, ServerClass};
 use node_api::problem::{ApiError, Code};
 use node_api::workers::{InviteWorker, WORKERS_BACKEND, WorkerInvitation};
-use node_config::NodeConfig;
+use node_config::{Config, Pool};
 use std::sync::Arc;
 
 /// Whether `backend` means the built-in backend of workers. A plugin of that name takes precedence.
-pub(super) fn is_workers(config: &NodeConfig, backend: &str) -> bool {
+pub(super) fn is_workers(config: &Config, backend: &str) -> bool {
     backend == WORKERS_BACKEND && config.adapters.plugin.iter().all(|plugin| plugin.name != WORKERS_BACKEND)
 }
 
-fn worker_pools(config: &NodeConfig) -> impl Iterator<Item = &PoolSpec> {
+fn worker_pools(config: &Config) -> impl Iterator<Item = &Pool> {
     config.pools.iter().filter(|pool| is_workers(config, &pool.backend))
 }
 
@@ -49,14 +49,14 @@ impl Plugins {
     }
 
     /// Lists the backend if `config` has a pool for it.
-    pub(super) fn list_workers(&self, config: &NodeConfig) {
+    pub(super) fn list_workers(&self, config: &Config) {
         if worker_pools(config).next().is_some() && self.backends.get(WORKERS_BACKEND).is_none() {
             self.backends.insert(WORKERS_BACKEND, self.workers().clone());
         }
     }
 
     /// Takes the current classes of the worker pools, and returns the servers in them that accept no work.
-    pub(super) fn refresh_worker_pools(&self, config: &NodeConfig) -> ClosedServers {
+    pub(super) fn refresh_worker_pools(&self, config: &Config) -> ClosedServers {
         let pools: Vec<_> = worker_pools(config).map(|pool| (pool, self.workers.classes(&pool.name))).collect();
         let (mut seen, mut closed) = (lock(&self.seen), ClosedServers::new());
         seen.worker_slots.clear();
@@ -67,7 +67,7 @@ impl Plugins {
             classes.iter().for_each(|class| limits.refuse_unshareable(&class.enrolled));
             seen.limits.entry(WORKERS_BACKEND.to_owned()).or_default().insert(pool.name.clone(), limits);
             let enrolled = classes.iter().map(|class| class.enrolled.clone()).collect();
-            let reported = PoolSpec { classes: enrolled, ..pool.clone() };
+            let reported = PoolSpec { classes: enrolled, ..pool.spec() };
             seen.take(WORKERS_BACKEND, std::slice::from_ref(&pool.name), vec![reported], None, false);
             closed.extend(classes.into_iter().map(|class| ((pool.name.clone(), class.enrolled.name), class.closed)));
         }

@@ -11,7 +11,7 @@ use consensus_registry::Refusal;
 use ed25519_dalek::SigningKey;
 use futures::future::{join_all, select_ok};
 use node_api::time::now;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_identity::Identity;
 use node_mesh::{AskError, Handlers, Mesh, MeshConfig, MeshSettings};
 use std::time::{Duration, Instant};
@@ -51,7 +51,7 @@ pub enum CanvassError {
 }
 
 struct Canvass<'a> {
-    config: &'a NodeConfig,
+    config: &'a Config,
     membership: Membership,
     identity: Identity,
 }
@@ -63,7 +63,7 @@ struct Responses {
 }
 
 /// Starts the federation's next epoch from the copy of a stopped node, unless a member still has a leader.
-pub async fn recover_with_members(config: &NodeConfig) -> Result<RecoveredRegistry, CanvassError> {
+pub async fn recover_with_members(config: &Config) -> Result<RecoveredRegistry, CanvassError> {
     let canvass = Canvass::open(config)?;
     let was_sole_voter = RegistryHandle::was_sole_voter(&config.registry_dir(), canvass.membership.member);
     let Responses { opinions, silent } = canvass.until_leaderless().await?;
@@ -91,7 +91,7 @@ pub async fn recover_with_members(config: &NodeConfig) -> Result<RecoveredRegist
 
 /// Brings a restored node into the members' epoch, if the registry was recovered after its backup. They would refuse it
 /// otherwise. An only voter needs [`recover_with_members`] instead.
-pub async fn follow_recoveries(config: &NodeConfig) -> Result<(), RecoveryError> {
+pub async fn follow_recoveries(config: &Config) -> Result<(), RecoveryError> {
     let canvass = Canvass::open(config)?;
     let me = canvass.membership.member;
     let others = canvass.membership.roster.iter().filter(|seed| seed.member != me);
@@ -117,7 +117,7 @@ fn missing_votes(founded: &Result<RecoveredRegistry, RecoveryError>) -> Option<(
 }
 
 impl<'a> Canvass<'a> {
-    fn open(config: &'a NodeConfig) -> Result<Self, RecoveryError> {
+    fn open(config: &'a Config) -> Result<Self, RecoveryError> {
         finish(&config.data.dir)?;
         Ok(Self {
             config,

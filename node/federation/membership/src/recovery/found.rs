@@ -9,7 +9,7 @@ use consensus_base::time::Timestamp;
 use consensus_registry::motion::VOTE_LIFETIME_MS;
 use consensus_registry::{MemberRecord, Proposal, Recovery, SignedVote, Vote};
 use consensus_store::Records;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_identity::Identity;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -32,13 +32,13 @@ pub struct RecoveredRegistry {
 ///
 /// # Errors
 /// [`RecoveryError`], usually because too few members voted. Nothing is changed in that case.
-pub async fn found_new_epoch(config: &NodeConfig, now: Timestamp) -> Result<RecoveredRegistry, RecoveryError> {
+pub async fn found_new_epoch(config: &Config, now: Timestamp) -> Result<RecoveredRegistry, RecoveryError> {
     found_with_votes(config, now, Vec::new()).await
 }
 
 /// Like [`found_new_epoch`], with more votes. It ignores those that are invalid or on other proposals.
 pub(super) async fn found_with_votes(
-    config: &NodeConfig,
+    config: &Config,
     now: Timestamp,
     collected: Vec<Vec<u8>>,
 ) -> Result<RecoveredRegistry, RecoveryError> {
@@ -66,7 +66,7 @@ pub(super) async fn found_with_votes(
 }
 
 /// Verifies a recovery that has already happened and applies it to this node's copy, if it follows the copy's epoch.
-pub(super) async fn replay(config: &NodeConfig, recovery: &Recovery) -> Result<(), RecoveryError> {
+pub(super) async fn replay(config: &Config, recovery: &Recovery) -> Result<(), RecoveryError> {
     let membership = Membership::load(&config.data.dir)?;
     if recovery.epoch != membership.federation.epoch + 1 {
         return Ok(());
@@ -83,7 +83,7 @@ pub(super) async fn replay(config: &NodeConfig, recovery: &Recovery) -> Result<(
 }
 
 fn install(
-    config: &NodeConfig,
+    config: &Config,
     mut membership: Membership,
     draft: Draft,
     recovered: consensus_raft::Recovered,

@@ -6,7 +6,7 @@ use crate::join::{Membership, RosterSeed};
 use consensus_raft::RESTORED;
 use consensus_registry::{RegistryReader, Summary};
 use consensus_store::{Checkpoint, StateDb};
-use node_config::NodeConfig;
+use node_config::Config;
 use node_identity::Identity;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct Restored {
 ///
 /// # Errors
 /// On [`RecoveryError`], the previous registry stays in use.
-pub fn restore(config: &NodeConfig, folder: &Path) -> Result<Restored, RecoveryError> {
+pub fn restore(config: &Config, folder: &Path) -> Result<Restored, RecoveryError> {
     let data_dir = &config.data.dir;
     finish(data_dir)?;
     let mut membership = Membership::load(data_dir)?;

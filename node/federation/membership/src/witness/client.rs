@@ -10,7 +10,7 @@ use consensus_registry::witness::PairChange;
 use consensus_registry::{Refusal, Response};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_identity::{Identity, IdentityError};
 use node_mesh::AskError;
 use rand::seq::SliceRandom as _;
@@ -64,12 +64,12 @@ pub enum WitnessError {
 /// A client of the witness. It reads the keys and the roster from the data folder at each call. Cheap to clone.
 #[derive(Clone)]
 pub struct Witness {
-    pub(super) config: Arc<NodeConfig>,
+    pub(super) config: Arc<Config>,
 }
 
 impl Witness {
     /// Creates the client of the node that `config` describes.
-    pub fn new(config: NodeConfig) -> Self {
+    pub fn new(config: Config) -> Self {
         Self { config: Arc::new(config) }
     }
 

@@ -47,7 +47,7 @@ impl WhichPasses {
     fn open(&self, context: &Context) -> Result<(Authority, Option<String>), CliError> {
         let (folder, address) = match &self.config {
             Some(file) => {
-                let config = node_config::internal::load(Some(file), &[])?.config;
+                let config = node_config::load(Some(file), &[])?.config;
                 (config.passes_dir(), config.plugin_address())
             }
             None => {

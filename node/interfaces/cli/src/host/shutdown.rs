@@ -33,7 +33,7 @@ pub(super) fn run(arguments: &ShutdownArgs, context: &Context) -> Result<Exit, C
     }
     let runs_dir = match &arguments.worker_dir {
         Some(folder) => crate::worker::runs_dir(folder)?,
-        None => node_config::internal::load(arguments.config.as_deref(), &[])
+        None => node_config::load(arguments.config.as_deref(), &[])
             .map_err(|error| CliError::usage(error.to_string()))?
             .config
             .runs_dir(),

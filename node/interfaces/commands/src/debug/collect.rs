@@ -8,8 +8,7 @@ use crate::{Client, Context, encode};
 use adapter_contract::vault::Vault;
 use futures::TryStreamExt as _;
 use node_api::adapters::AdapterLog;
-use node_config::Detail;
-use node_config::internal::Loaded;
+use node_config::{Detail, Loaded};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -151,7 +150,7 @@ fn find_config(given: Option<PathBuf>, context: &Context) -> Result<(PathBuf, Lo
     let is_given = given.is_some();
     let file = given.or_else(|| crate::installed::config_file().filter(|file| file.exists())).ok_or(UNKNOWN)?;
     // The loader's errors quote the file, whose secrets cannot be located while it does not parse.
-    let loaded = node_config::internal::load(Some(&file), &[])
+    let loaded = node_config::load(Some(&file), &[])
         .map_err(|_| format!("{} cannot be loaded; `causeway config check` shows why", file.display()))?;
     let is_its_folder = |folder: &PathBuf| folder.canonicalize().ok() == loaded.config.data.dir.canonicalize().ok();
     let is_selected = match context.target() {
@@ -162,7 +161,7 @@ fn find_config(given: Option<PathBuf>, context: &Context) -> Result<(PathBuf, Lo
 }
 
 fn effective(loaded: &Loaded) -> Result<Content, String> {
-    let table = node_config::internal::print(loaded, Detail::Plain).parse::<toml::Table>();
+    let table = node_config::print(loaded, Detail::Plain).parse::<toml::Table>();
     table.map(|table| Content::Toml(json!(table))).map_err(|error| error.message().to_owned())
 }
 

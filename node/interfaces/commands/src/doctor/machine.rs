@@ -5,7 +5,7 @@ use crate::Context;
 use crate::machine::{Machine, local_classes};
 use cpi::resource::Quantity;
 use node_api::pools::PoolView;
-use node_config::internal::{Config, Loaded};
+use node_config::{Config, Loaded};
 use std::path::Path;
 
 /// Reports a data folder that does not exist yet, which is normal before set-up. Returns whether it exists.
@@ -35,7 +35,7 @@ pub(super) async fn check_capacity(
     context: &Context,
 ) {
     let classes = match config {
-        Some(config) => local_classes(&config.released()),
+        Some(config) => local_classes(config),
         // The check of the API reports a node that does not respond.
         None => classes_of_node(context).await.unwrap_or_default(),
     };

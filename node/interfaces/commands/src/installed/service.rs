@@ -17,7 +17,7 @@ pub(crate) fn service_url() -> Option<String> {
         return None;
     }
     let file = variable("CAUSEWAY_CONFIG").unwrap_or_else(|| SERVICE_CONFIG.into());
-    let config = node_config::internal::load(Some(&file), &[]).ok()?.config;
+    let config = node_config::load(Some(&file), &[]).ok()?.config;
     NodeFile::read(&config.node_file()).err().filter(|error| error.kind() == std::io::ErrorKind::PermissionDenied)?;
     let mut address: SocketAddr = config.http.listen.parse().ok()?;
     if address.ip().is_unspecified() {
@@ -31,7 +31,7 @@ pub(super) fn configured_node() -> Option<NodeFile> {
     if is_confined() {
         return None;
     }
-    let path = node_config::internal::load(Some(&config_file()?), &[]).ok()?.config.node_file();
+    let path = node_config::load(Some(&config_file()?), &[]).ok()?.config.node_file();
     let node = NodeFile::read(&path).ok().filter(NodeFile::is_alive)?;
     // Otherwise the node's user could make root send it the key of another node.
     let owner = |path| std::fs::metadata(path).ok().map(|metadata| metadata.uid());

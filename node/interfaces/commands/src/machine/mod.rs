@@ -5,7 +5,7 @@ mod arm;
 use crate::output::{bytes, thousandths};
 use cpi::dictionary::{Dictionary, generic_model};
 use cpi::resource::{ChipKind, Quantity};
-use node_config::NodeConfig;
+use node_config::Config;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
@@ -89,7 +89,7 @@ impl Machine {
 }
 
 /// The server count and capacity per server of each class that the `local` backend drives.
-pub fn local_classes(config: &NodeConfig) -> Vec<(u32, Quantity)> {
+pub fn local_classes(config: &Config) -> Vec<(u32, Quantity)> {
     let classes = config.pools_of("local").into_iter().flat_map(|pool| pool.classes);
     classes.map(|class| (class.servers, class.per_server)).collect()
 }

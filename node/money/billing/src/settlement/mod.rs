@@ -22,7 +22,7 @@ use cpi::ids::MemberId;
 use node_api::billing::ReceiptSide;
 use node_api::billing::statement::StatementId;
 use node_api::problem::ApiError;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_mesh::MeshHandle;
 use node_telemetry::spawn::spawn_blocking;
 
@@ -52,7 +52,7 @@ fn side_of(side: Side) -> ReceiptSide {
 
 impl Settlements {
     /// The service for the records of `accounts`.
-    pub fn new(accounts: Accounts, config: &NodeConfig, mesh: MeshHandle) -> Self {
+    pub fn new(accounts: Accounts, config: &Config, mesh: MeshHandle) -> Self {
         let calendar = Calendar(config.billing.zone());
         Self { accounts, calendar, takes_part_in_netting: config.billing.netting, mesh }
     }

@@ -16,7 +16,7 @@ use cpi::resource::PriceList;
 use jiff::tz::TimeZone;
 use node_api::billing::tariffs::{TariffDetails, TariffView};
 use node_api::problem::{ApiError, Code};
-use node_config::NodeConfig;
+use node_config::Config;
 use node_membership::known::KnownMembers;
 use node_storage::{Table, tables};
 use node_tasks::negotiation::NegotiationHandle;
@@ -117,7 +117,7 @@ impl TariffService {
     /// Creates the service. The negotiator must have started with the settings of `stored`.
     pub fn new(
         stored: StoredTariffs,
-        config: &NodeConfig,
+        config: &Config,
         negotiation: &NegotiationHandle,
         members: &KnownMembers,
         inbox: &Arc<Inbox>,

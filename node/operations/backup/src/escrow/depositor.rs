@@ -8,7 +8,7 @@ use adapter_contract::sync::lock;
 use consensus_store::{RecordBatch, Records, StoreError, TableWatch};
 use cpi::ids::{ContentDigest, MemberId};
 use futures::future::join_all;
-use node_config::internal::Config;
+use node_config::Config;
 use node_membership::known::KnownMembers;
 use node_mesh::{CallError, MeshHandle, PeerEvent};
 use node_storage::layout::ESCROWED;

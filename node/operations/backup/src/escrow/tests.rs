@@ -4,7 +4,7 @@ use super::pieces::{Key, Piece};
 use super::rows::{self, Rows};
 use super::{Depositor, FIND, Holder, Search, begin_history, note_baseline};
 use consensus_store::{RecordBatch, Records};
-use node_config::internal::Config;
+use node_config::Config;
 use node_storage::tables::VOLUMES;
 use node_testkit::{HOME, HOST, MINUTE, Network, Node};
 use rand::{RngExt as _, SeedableRng as _};
