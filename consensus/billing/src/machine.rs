@@ -385,15 +385,6 @@ impl<S: Store> Billing<S> {
         }
     }
 
-    /// Notes whether a buyer accepts the output of streams in interim receipts.
-    pub fn note_monthly_egress(&mut self, buyer: MemberId, is_accepted: bool) {
-        if is_accepted {
-            self.seller.monthly_egress.insert(buyer);
-        } else {
-            self.seller.monthly_egress.remove(&buyer);
-        }
-    }
-
     /// As the provider, closes all months up to `period` without waiting for their grace period. If that is the current
     /// month, later usage is charged in the next.
     pub fn close(&mut self, now: Timestamp, period: Period) -> Result<(), SettleError> {

@@ -73,8 +73,6 @@ pub(crate) struct Seller {
     restored: BTreeSet<RunId>,
     /// For leases whose end is observed next, the time from their task's cancellation until that arrived here.
     stop_delays: BTreeMap<RunId, Range<Timestamp>>,
-    /// The buyers that are charged for streams at the end of each month, and not only at the end of a run.
-    pub monthly_egress: BTreeSet<MemberId>,
 }
 
 impl Seller {
@@ -93,7 +91,6 @@ impl Seller {
             unreported: Default::default(),
             restored: BTreeSet::new(),
             stop_delays: BTreeMap::new(),
-            monthly_egress: BTreeSet::new(),
         }
     }
 
@@ -115,7 +112,7 @@ impl Seller {
             // The clock may have been set back.
             sale.marks.retain(|mark| mark.period < current);
             let (mut period, marked) = (std::mem::replace(&mut sale.period, current), sale.marks.len());
-            if period < current && self.monthly_egress.contains(&sale.buyer) {
+            if period < current {
                 sale.charge_streams();
             }
             while period < current {

@@ -299,26 +299,23 @@ fn results_that_the_buyer_never_got_are_not_charged() {
 }
 
 #[test]
-fn streams_are_charged_in_their_month_if_the_buyer_accepts_that() {
-    for (is_accepted, expected) in [(true, [3, 2]), (false, [0, 5])] {
-        let mut world = before_month_end(0, 20_000);
-        world.nodes[1].billing.note_monthly_egress(member(0), is_accepted);
-        let deal = start(&mut world, &[]);
+fn streams_are_charged_in_their_month() {
+    let mut world = before_month_end(0, 20_000);
+    let deal = start(&mut world, &[]);
 
-        for gib in [3, 2] {
-            world.pass(15_000);
-            world.nodes[0].billing.note(Fact::Received(deal.run, gib * GIB));
-            world.nodes[1].billing.note(Fact::Streamed(deal.run, gib * GIB));
-        }
-        succeed(&mut world, deal, 30_000, 0);
-        assert_eq!(world.agreed(deal), 35_000);
+    for gib in [3, 2] {
+        world.pass(15_000);
+        world.nodes[0].billing.note(Fact::Received(deal.run, gib * GIB));
+        world.nodes[1].billing.note(Fact::Streamed(deal.run, gib * GIB));
+    }
+    succeed(&mut world, deal, 30_000, 0);
+    assert_eq!(world.agreed(deal), 35_000);
 
-        for (node, side) in [(0, Side::Buyer), (1, Side::Provider)] {
-            let run = world.stored(node, deal.run, side).unwrap();
-            let of = |period| crate::egress_charge(&world.nodes[node].disk, (deal.run, side), &run, period);
-            let months = run.receipts().agreed().unwrap().marks().map(|mark| of(mark.period).unwrap().amount_micro);
-            assert_eq!(months.collect::<Vec<_>>(), expected.map(|gib| gib * 1_000));
-        }
+    for (node, side) in [(0, Side::Buyer), (1, Side::Provider)] {
+        let run = world.stored(node, deal.run, side).unwrap();
+        let of = |period| crate::egress_charge(&world.nodes[node].disk, (deal.run, side), &run, period);
+        let months = run.receipts().agreed().unwrap().marks().map(|mark| of(mark.period).unwrap().amount_micro);
+        assert_eq!(months.collect::<Vec<_>>(), [3_000, 2_000]);
     }
 }
 

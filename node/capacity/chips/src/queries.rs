@@ -24,13 +24,7 @@ fn internal(error: impl std::fmt::Display) -> ApiError {
 impl Chips {
     fn unanswered(&self, member: MemberId, error: &CallError) -> ApiError {
         let region = self.parts.members.region(member);
-        match error {
-            CallError::Unsupported { .. } => {
-                let detail = format!("{region} runs a release before 0.5.0, which does not report single chips");
-                ApiError::new(Code::Conflict, detail).hint("Ask its operator to upgrade.")
-            }
-            _ => ApiError::new(Code::Unavailable, format!("{region} owns the chips, and did not respond: {error}")),
-        }
+        ApiError::new(Code::Unavailable, format!("{region} owns the chips, and did not respond: {error}"))
     }
 
     fn refused(&self, member: MemberId, refusal: Refusal) -> ApiError {

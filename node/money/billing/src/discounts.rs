@@ -15,7 +15,7 @@ use consensus_billing::run::Side;
 use consensus_billing::tariff::Tariffs;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
-use node_mesh::{CallError, Endpoint, MeshHandle};
+use node_mesh::{Endpoint, MeshHandle};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -167,10 +167,7 @@ impl Accounts {
 
     /// After a restore, takes back the versions that `buyer` holds. The restored tariffs stay the current ones.
     pub(crate) async fn recover_discounts(&self, mesh: &MeshHandle, buyer: MemberId) -> Result<(), Error> {
-        let fetched = match mesh.call(HISTORY, buyer, &Side::Buyer).await {
-            Err(CallError::Unsupported { .. }) => return Ok(()),
-            fetched => fetched?,
-        };
+        let fetched = mesh.call(HISTORY, buyer, &Side::Buyer).await?;
         if fetched.pools.is_empty() {
             return Ok(());
         }

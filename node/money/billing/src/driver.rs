@@ -13,7 +13,6 @@ use consensus_billing::period::Calendar;
 use consensus_billing::receipt::Message;
 use consensus_billing::statement::Party;
 use consensus_billing::{Billing, Commit, Config, DAY_MS, Identity, Observation, SettleError, SettlementConfig};
-use consensus_core::capability::MONTHLY_EGRESS;
 use consensus_core::negotiation::Attempt;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
@@ -285,10 +284,6 @@ impl Driver {
             Input::Noted(_, fact) => self.billing.note(fact),
             Input::Sold(run, sold_as) => self.unsent.products.push((run, sold_as)),
             Input::Frame(from, frame) => {
-                if let Some(capabilities) = self.mesh.capabilities(from) {
-                    self.billing.note_monthly_egress(from, capabilities.has(MONTHLY_EGRESS));
-                }
-
                 let members = self.members.load();
                 // Suspended members still settle their runs.
                 let owns = |member, key: &[u8; 32]| {

@@ -1,6 +1,6 @@
 //! Requests between members, as JSON: ratings, appeals, and a member's view of its own score.
 //!
-//! Every request can be repeated safely. A node of release 0.1.0 refuses the topic, and so takes no part.
+//! Every request can be repeated safely.
 
 use crate::appeals::SignedAppeal;
 use crate::{Credit, now};
@@ -9,7 +9,7 @@ use consensus_credit::rating::{BYTES_MAX, PUBLISH_EVERY_MS, Ratings, SignedRatin
 use cpi::ids::MemberId;
 use node_api::credit::CreditHistoryQuery;
 use node_api::problem::{ApiError, Code};
-use node_mesh::{CallError, Codec, Endpoint};
+use node_mesh::{Codec, Endpoint};
 use node_registry::transport::RegistryTopic;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -53,12 +53,8 @@ impl Credit {
         let region = self.parts.members.region(member);
         let response =
             self.parts.mesh.call(ENDPOINT.returning(Codec::<Result<T, Refusal>>::json()), member, request).await;
-        let response = response.map_err(|error| match error {
-            CallError::Unsupported { .. } => {
-                ApiError::not_found(format!("credit score at {region}, whose release keeps none"))
-            }
-            error => ApiError::new(Code::Unavailable, format!("failed to reach {region}: {error}")),
-        })?;
+        let response =
+            response.map_err(|error| ApiError::new(Code::Unavailable, format!("failed to reach {region}: {error}")))?;
         response.map_err(|(code, detail)| {
             let passed_on =
                 [Code::NotFound, Code::Conflict, Code::Invalid, Code::InvalidParameter, Code::InvalidPageToken];

@@ -15,7 +15,7 @@ use cpi::ids::MemberId;
 use ed25519_dalek::SigningKey;
 use futures::future::join_all;
 use node_billing::{Accounts, Bookings, Recovered};
-use node_mesh::{CallError, MeshHandle, StreamClass};
+use node_mesh::{MeshHandle, StreamClass};
 use node_storage::restore;
 use node_storage::restore::Restore;
 use node_tasks::negotiation::TaskReadModel;
@@ -76,7 +76,11 @@ impl CatchUp {
 
         let shared = &this;
         let fetch = |member| async move {
-            while shared.fetch_tasks(member, false).await.is_err_and(|error| shared.note(member, &error))
+            while shared
+                .fetch_tasks(member, false)
+                .await
+                .inspect_err(|error| shared.note_failure(member, error))
+                .is_err()
                 && began.elapsed() < START_WAIT.0
             {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -213,7 +217,10 @@ impl CatchUp {
             let steps: Vec<_> =
                 members.iter().map(|member| self.step(*member, accounts.as_ref(), &bookings, &registry)).collect();
             for (member, result) in members.iter().copied().zip(join_all(steps).await) {
-                if !(result.is_err_and(|error| self.note(member, &error)) && self.mesh.is_connected(member)) {
+                if let Err(error) = &result {
+                    self.note_failure(member, error);
+                }
+                if result.is_ok() || !self.mesh.is_connected(member) {
                     failing.remove(&member);
                 } else if failing.entry(member).or_insert_with(Instant::now).elapsed() > FAILING_MAX {
                     self.update_source(member, |source| source.state = RestoreState::Failed);
@@ -286,14 +293,8 @@ impl CatchUp {
         Ok(())
     }
 
-    /// Records a failure, and returns whether another attempt may succeed.
-    fn note(&self, member: MemberId, error: &Failure) -> bool {
-        let is_old = matches!(error.downcast_ref(), Some(CallError::Unsupported { .. }));
-        self.update_source(member, |source| {
-            source.error = Some(error.to_string());
-            source.state = if is_old { RestoreState::Unsupported } else { source.state };
-        });
-        !is_old
+    fn note_failure(&self, member: MemberId, error: &Failure) {
+        self.update_source(member, |source| source.error = Some(error.to_string()));
     }
 
     /// Follows the roster, and returns the members whose state is `last` or an earlier one.

@@ -8,7 +8,7 @@ use node_api::clock::ClockState;
 use node_mesh::{CallError, Endpoint, MeshHandle, PeerEvent};
 use node_telemetry::background;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const TIME: Endpoint<TimeRequest, Report> = Endpoint::new("clock.time").bytes_max(1 << 10, 1 << 10);
@@ -43,19 +43,17 @@ pub(crate) struct Poller {
     parts: ClockParts,
     /// The uptime of each peer's last response on its current connection.
     responded_ms: BTreeMap<MemberId, i64>,
-    /// The members whose release does not report its time.
-    unsupported: BTreeSet<MemberId>,
 }
 
 impl Poller {
     pub fn new(clock: Clock, parts: ClockParts) -> Self {
-        Self { clock, parts, responded_ms: BTreeMap::new(), unsupported: BTreeSet::new() }
+        Self { clock, parts, responded_ms: BTreeMap::new() }
     }
 
     /// Never returns.
     pub async fn run(mut self) {
         let mut events = self.parts.mesh.events();
-        let mut capabilities = self.parts.mesh.watch_capabilities();
+        let mut greeted = self.parts.mesh.watch_greeted();
 
         loop {
             let is_starting = self.poll().await == ClockState::Starting;
@@ -63,7 +61,7 @@ impl Poller {
 
             tokio::select! {
                 () = pause => {}
-                Ok(()) = capabilities.changed() => {}
+                Ok(()) = greeted.changed() => {}
                 Ok(PeerEvent::Connected(member)) = events.recv() => {
                     self.responded_ms.remove(&member);
                 }
@@ -74,22 +72,16 @@ impl Poller {
     /// Asks the connected peers that are due.
     async fn poll(&mut self) -> ClockState {
         let mesh = &self.parts.mesh;
-        let mut members = active_members(&self.parts);
+        let members = active_members(&self.parts);
         let mut due = members.clone();
-        due.retain(|member| mesh.capabilities(*member).is_some());
+        due.retain(|member| mesh.is_greeted(*member));
         self.clock.update(|guard| due.retain(|member| self.is_due(guard, *member)));
 
         let responses = futures::future::join_all(due.iter().map(|member| ask(mesh, *member))).await;
         let mut samples = Vec::new();
         for (member, response) in due.into_iter().zip(responses) {
             match response {
-                Ok(sample) => {
-                    self.unsupported.remove(&member);
-                    samples.extend(sample.map(|sample| (member, sample)));
-                }
-                Err(CallError::Unsupported { .. }) => {
-                    self.unsupported.insert(member);
-                }
+                Ok(sample) => samples.extend(sample.map(|sample| (member, sample))),
                 Err(error) => {
                     tracing::debug!(%member, %error, "failed to read a peer's time");
                     continue;
@@ -98,7 +90,6 @@ impl Poller {
             self.responded_ms.insert(member, read_clocks().uptime_ms);
         }
 
-        members.retain(|member| !self.unsupported.contains(member));
         self.clock.update(|guard| {
             guard.set_members(&members);
             guard.receive(samples);

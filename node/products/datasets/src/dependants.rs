@@ -12,7 +12,7 @@ use node_api::problem::{ApiError, Code};
 use node_api::time::now_ms;
 use node_dependencies::{Dependant, Effect, Holding, Kind, Object, Source, unreadable};
 use node_membership::known::KnownMembers;
-use node_mesh::{CallError, Endpoint};
+use node_mesh::Endpoint;
 use node_storage::gate::{self, Action};
 use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
@@ -142,12 +142,8 @@ impl Datasets {
 
             for copy in copies {
                 let id: TaskId = copy.id.name.parse().map_err(unreadable)?;
-                match self.return_to_home(id).await {
-                    // Release 0.3.0 takes nothing back, so its copies are only deleted.
-                    Err(error) if error.code == Code::Refused => return Ok(()),
-                    Err(error) => return Err(error.hint("Try again later, or delete its copies anyway with --force.")),
-                    Ok(()) => {}
-                }
+                let returned = self.return_to_home(id).await;
+                returned.map_err(|error| error.hint("Try again later, or delete its copies anyway with --force."))?;
             }
             tokio::time::sleep(RETURN_INTERVAL).await;
         }
@@ -161,8 +157,7 @@ impl Datasets {
         let Some(((home, _), copy)) = found else { return Ok(()) };
 
         let is_known = self.parts.mesh.call(EVACUATE, home, &id).await.map_err(|error| {
-            let code = if matches!(error, CallError::Unsupported { .. }) { Code::Refused } else { Code::Conflict };
-            ApiError::new(code, format!("{} has not taken its dataset back: {error}", self.region(home)))
+            ApiError::new(Code::Conflict, format!("{} has not taken its dataset back: {error}", self.region(home)))
         })?;
         if !is_known && copy.unclaimed.is_none() {
             self.drop_copy(home, id, copy.content).await?;

@@ -14,7 +14,7 @@ use cpi::task::job::DatasetRef;
 use node_api::problem::{ApiError, Code};
 use node_api::time::now_ms;
 use node_dependencies::{Holding, Kind, Presence, unreadable};
-use node_mesh::{CallError, Endpoint};
+use node_mesh::Endpoint;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,25 +111,18 @@ impl Datasets {
         let key = (member, id);
         let is_purge = REMOVALS.contains(self.records(), &key).map_err(failed)?;
 
-        let mut state = RemovalState::Deleted;
         if member == self.me {
             self.drop_copy_with(member, id, content, is_purge).await?;
         } else if is_purge {
             let age_ms = self.deletion_age_ms(member, id).unwrap_or(0);
-            match self.parts.mesh.call(PURGE, member, &(id, content, age_ms)).await {
-                Err(CallError::Unsupported { .. }) => {
-                    self.send_drop(member, id, content).await.map_err(failed)?;
-                    state = RemovalState::Unconfirmed;
-                }
-                response => response.map_err(failed)?,
-            }
+            self.parts.mesh.call(PURGE, member, &(id, content, age_ms)).await.map_err(failed)?;
         } else {
             self.send_drop(member, id, content).await.map_err(failed)?;
         }
 
         if is_purge && let Some(removal) = REMOVALS.get(self.records(), &key).map_err(failed)? {
             // This region's own caches need no confirmation.
-            let awaited = (member != self.me).then_some(Removal { state, ..removal });
+            let awaited = (member != self.me).then_some(Removal { state: RemovalState::Deleted, ..removal });
             REMOVALS.write(self.records(), &key, awaited.as_ref()).await.map_err(failed)?;
         }
         Ok(())

@@ -15,7 +15,7 @@ use cpi::reason::Reason;
 use cpi::task::job::{DatasetRef, JobFeatures};
 use node_api::backups::RESTORED_PROJECT;
 use node_api::problem::ApiError;
-use node_mesh::{CallError, Endpoint};
+use node_mesh::Endpoint;
 use node_storage::restore::Restore;
 use node_storage::{Table, restore, tables};
 use node_telemetry::background;
@@ -133,10 +133,7 @@ impl Datasets {
     async fn adopt_copies_in(&self, member: MemberId) -> Result<(), Reason> {
         let mut after = None;
         for _ in 0..PAGES_MAX {
-            let page = match self.parts.mesh.call(INVENTORY, member, &after).await {
-                Err(CallError::Unsupported { .. }) => break,
-                page => page.map_err(failed)?,
-            };
+            let page = self.parts.mesh.call(INVENTORY, member, &after).await.map_err(failed)?;
             let Some(last) = page.last() else { break };
             after = Some(last.id);
 

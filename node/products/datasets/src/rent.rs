@@ -169,13 +169,10 @@ impl Datasets {
         Some(now().0.saturating_sub(purchase.stopped_at?.0))
     }
 
-    /// Has `member` delete its copy. A region of release 0.3.0 charges until that arrives.
+    /// Has `member` delete its copy. The time since this home stopped paying for it is not charged.
     pub(crate) async fn send_drop(&self, member: MemberId, id: TaskId, content: Content) -> Result<(), CallError> {
         if let Some(age_ms) = self.deletion_age_ms(member, id) {
-            match self.parts.mesh.call(LATE_DROP, member, &(id, content, age_ms)).await {
-                Err(CallError::Unsupported { .. }) => {}
-                response => return response,
-            }
+            return self.parts.mesh.call(LATE_DROP, member, &(id, content, age_ms)).await;
         }
         self.parts.mesh.call(DROP, member, &(id, content)).await
     }

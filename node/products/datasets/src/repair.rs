@@ -3,7 +3,7 @@
 
 use crate::Datasets;
 use crate::catalogue::{Entry, reference};
-use crate::protocol::{CHECK, CopyHealth, GRANT, Grant};
+use crate::protocol::{CHECK, CopyHealth};
 use crate::rows::{DROPS, ORDERS, Order, VERSIONS, Version};
 use adapter_contract::sync::lock;
 use async_trait::async_trait;
@@ -70,25 +70,7 @@ impl Datasets {
 
         let unreachable = |error: CallError| Reason::new(ReasonCode::PeerUnreachable, error.to_string());
         let ids: Vec<TaskId> = entries.iter().map(|(_, version)| version.id).collect();
-        match self.parts.mesh.call(CHECK, member, &ids).await {
-            Err(CallError::Unsupported { .. }) => {}
-            response => return Ok(response.map_err(unreachable)?),
-        }
-
-        // An older release grants access only to a whole copy, and charges for any other until it is deleted.
-        let mut found = Vec::new();
-        for (_, version) in entries {
-            let grant = Grant { id: version.id, reader: member, egress: None };
-            let is_whole = self.parts.mesh.call(GRANT, member, &grant).await.map_err(unreachable)?;
-            if !is_whole
-                && version.stored_in.contains(&member)
-                && !ORDERS.contains(self.records(), &(version.id, member))?
-            {
-                DROPS.write(self.records(), &(member, version.id), version.content.as_ref()).await?;
-            }
-            found.push(if is_whole { CopyHealth::Whole } else { CopyHealth::Absent });
-        }
-        Ok(found)
+        Ok(self.parts.mesh.call(CHECK, member, &ids).await.map_err(unreachable)?)
     }
 
     /// Makes the catalogue agree with what `member` has.

@@ -12,7 +12,6 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{DatasetInput, DatasetRef, Environment, EnvironmentStage, JobFeatures, TaskDocument};
 use cpi::units::{ByteSize, DurationText};
 use node_artifacts::ArtifactStore;
-use node_mesh::CallError;
 use node_runs::cache::CacheEntry;
 use node_runs::channel::RunLease;
 use node_runs::shared::{Delivery, FolderSource, StagingRun};
@@ -101,7 +100,6 @@ impl Datasets {
         match self.parts.mesh.call(OPEN, home, &open).await {
             Ok(Opened::Refused(why)) => Err(lost(why)),
             Ok(opened) => Ok(opened),
-            Err(error @ CallError::Unsupported { .. }) => Err(lost(error.to_string())),
             Err(error) => Err(Reason::new(ReasonCode::PeerUnreachable, format!("{}: {error}", input.from))),
         }
     }

@@ -8,7 +8,6 @@ use adapter_contract::sync::lock;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use futures::future::join_all;
-use node_mesh::CallError;
 use node_telemetry::background;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -148,7 +147,6 @@ impl Datasets {
                         CopyStatus::Failed("no region has a whole copy any more".to_owned())
                     }
                     Ok(status) => status,
-                    Err(CallError::Unsupported { .. }) => CopyStatus::Failed(format!("{region} runs an older release")),
                     Err(error) => CopyStatus::Waiting(error.to_string()),
                 }
             }

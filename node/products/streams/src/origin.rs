@@ -154,10 +154,6 @@ impl Streams {
             if is_direct { self.mesh.open_direct_tunnel(member).await } else { self.mesh.open_tunnel(member).await };
         match opened {
             Ok(tunnel) => Ok(Box::new(tunnel)),
-            Err(CallError::Unsupported { .. }) => {
-                Err(Refusal::Unsupported
-                    .because(format!("the node of {region} is starting, or is a release without exec")))
-            }
             Err(CallError::Mesh(MeshError::Unreachable { .. })) => {
                 Err(Refusal::Unavailable
                     .because(format!("the {subject} runs in {region}, whose node cannot be reached")))

@@ -10,7 +10,7 @@ use node_api::alerts::AffectedTask;
 use node_api::problem::ApiError;
 use node_api::volumes::VolumeState;
 use node_dependencies::{Dependencies, Kind};
-use node_mesh::{CallError, Endpoint};
+use node_mesh::Endpoint;
 use node_telemetry::background::{self, Ticks};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -105,8 +105,7 @@ impl LossWatch {
                 continue;
             }
 
-            if matches!(parts.mesh.call(CHANGED, volume.owner, &id).await, Ok(()) | Err(CallError::Unsupported { .. }))
-            {
+            if parts.mesh.call(CHANGED, volume.owner, &id).await.is_ok() {
                 self.announced.insert(id, condition);
             } else {
                 silent.insert(volume.owner);

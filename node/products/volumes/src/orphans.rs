@@ -10,7 +10,7 @@ use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use node_api::time::now;
 use node_api::volumes::VolumeState;
-use node_mesh::{CallError, Endpoint};
+use node_mesh::Endpoint;
 use node_storage::gate::{self, Action};
 use node_storage::restore;
 use node_telemetry::background::{self, Ticks};
@@ -74,10 +74,7 @@ impl Volumes {
     async fn compare_with(&self, member: MemberId) -> Result<(), Reason> {
         let mut after = None;
         for _ in 0..PAGES_MAX {
-            let page = match self.parts.mesh.call(INVENTORY, member, &after).await {
-                Err(CallError::Unsupported { .. }) => break,
-                page => page.map_err(failed)?,
-            };
+            let page = self.parts.mesh.call(INVENTORY, member, &after).await.map_err(failed)?;
             let Some((last, _)) = page.last() else { break };
             after = Some(*last);
 

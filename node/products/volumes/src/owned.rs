@@ -464,22 +464,16 @@ impl Volumes {
         self.parts.mesh.call(MANAGE, member, request).await.map_err(|error| self.no_response(member, &error))
     }
 
-    /// Sends a deletion that was made at `at`. A region of release 0.3.0 counts it from its arrival.
+    /// Sends a deletion that was made at `at`. The time since then is not charged.
     async fn send_deletion(&self, owned: &Owned, at: Timestamp) -> Result<Result<Status, Reason>, Reason> {
-        match self.parts.mesh.call(DELETE, owned.member, &(owned.id, now().0.saturating_sub(at.0))).await {
-            Err(CallError::Unsupported { .. }) => self.call(owned.member, &Request::Delete(owned.id)).await,
-            response => response.map_err(|error| self.no_response(owned.member, &error)),
-        }
+        let age_ms = now().0.saturating_sub(at.0);
+        let response = self.parts.mesh.call(DELETE, owned.member, &(owned.id, age_ms)).await;
+        response.map_err(|error| self.no_response(owned.member, &error))
     }
 
     fn no_response(&self, member: MemberId, error: &CallError) -> Reason {
         let region = self.parts.members.region(member);
-        match error {
-            CallError::Unsupported { .. } => {
-                Reason::new(ReasonCode::BackendUnsupported, format!("the release of {region} has no lasting volumes"))
-            }
-            _ => Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})")),
-        }
+        Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})"))
     }
 
     /// Asks for the period that an unanswered creation or growth may have begun. A host of release 0.3.0 reports no

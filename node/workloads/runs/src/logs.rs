@@ -12,15 +12,14 @@ use adapter_contract::contract::{LogChunk, LogStream, RunKey};
 use adapter_files::log::Part;
 use consensus_base::codec;
 use consensus_base::codec::CodecError;
-use consensus_core::legacy::{self, UNKNOWN_RUN};
 use cpi::ids::MemberId;
-use node_mesh::{CallError, Codec, Endpoint, MeshError, MeshHandle, MessageError, Route, StreamClass};
+use node_mesh::{CallError, Codec, Endpoint, MeshError, MeshHandle, MessageError, StreamClass};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
 const VERSION: u8 = 1;
-/// The version of a request for the time index, whose `stream` is ignored. A node of release 0.1.0 refuses it.
+/// The version of a request for the time index, whose `stream` is ignored.
 const INDEX_VERSION: u8 = 2;
 /// Maximum log bytes per frame. With its encoding, a chunk must fit the stream class's limit of 256 KiB.
 pub const CHUNK_BYTES_MAX: usize = 255 << 10;
@@ -30,8 +29,9 @@ pub const WAIT_MS_MAX: u64 = 10_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Request timeout in addition to `wait_ms`, to allow for the network.
 const DEADLINE: Duration = Duration::from_secs(10);
+const UNKNOWN_RUN: &str = "no such run here, or this member may not read it";
 const ENDPOINT: Endpoint<(Part, LogAsk), LogChunk> =
-    Endpoint::released("logs", Route::Class(StreamClass::Logs), REQUEST, Codec::bincode::<VERSION>())
+    Endpoint::on_class("logs", StreamClass::Logs, REQUEST, Codec::bincode::<VERSION>())
         .bytes_max(256, CHUNK_BYTES_MAX + 64);
 const REQUEST: Codec<(Part, LogAsk)> = Codec::new(
     |(part, ask)| Ok(codec::encode(if *part == Part::Index { INDEX_VERSION } else { VERSION }, ask)?),
@@ -120,7 +120,7 @@ impl LogService {
         self.request(mesh, member, Part::Stream(stream), ask).await
     }
 
-    /// Reads a chunk of the time index of a run's logs. It is empty if the provider or its backend has no index.
+    /// Reads a chunk of the time index of a run's logs. It is empty if the run's backend has no index.
     pub async fn read_index(
         &self,
         mesh: &MeshHandle,
@@ -129,12 +129,7 @@ impl LogService {
         offset: u64,
     ) -> Result<LogChunk, ReadLogError> {
         let ask = LogAsk { key, stream: LogStream::Stdout, offset, bytes_max: CHUNK_BYTES_MAX as u32, wait_ms: 0 };
-        match self.request(mesh, member, Part::Index, ask).await {
-            Err(ReadLogError::Refused(why)) if legacy::is_missing_log_index(&why) => {
-                Ok(LogChunk { offset, bytes: Vec::new(), end: true })
-            }
-            other => other,
-        }
+        self.request(mesh, member, Part::Index, ask).await
     }
 
     async fn request(

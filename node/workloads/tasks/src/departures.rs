@@ -34,12 +34,9 @@ pub enum DepartureCause {
 }
 
 impl TaskService {
-    /// Asks `provider` which of `tasks` must leave. A release before 0.4.0 gives no notice.
+    /// Asks `provider` which of `tasks` must leave.
     pub async fn departures(&self, provider: MemberId, tasks: &BTreeSet<TaskId>) -> Result<Vec<Departure>, CallError> {
-        match self.parts.mesh.call(DEPARTURES, provider, tasks).await {
-            Err(CallError::Unsupported { .. }) => Ok(Vec::new()),
-            reply => reply,
-        }
+        self.parts.mesh.call(DEPARTURES, provider, tasks).await
     }
 
     /// The region of a task's current run.

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use consensus_core::negotiation::{Attempt, HostInput, read_document};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
-use node_mesh::{CallError, Endpoint};
+use node_mesh::Endpoint;
 use node_runs::ImagePins;
 use node_runs::channel::RunLease;
 use serde::{Deserialize, Serialize};
@@ -59,16 +59,15 @@ async fn respond(peers: RunPeers, from: MemberId, request: Request) -> Result<Re
 struct Client(RunPeers);
 
 impl Client {
-    /// Asks the custodians in turn until the holder responds. `None` if the origin's release keeps no pins.
-    async fn call(&self, lease: &RunLease, image: &str, found: Option<&str>) -> Option<Reply> {
+    /// Asks the custodians in turn until the holder responds.
+    async fn call(&self, lease: &RunLease, image: &str, found: Option<&str>) -> Reply {
         let request = Request { run: lease.key, image: image.to_owned(), found: found.map(str::to_owned) };
         let mut pause = PAUSE_MIN;
 
         loop {
             for member in lease.readers() {
                 match self.0.mesh.call(ENDPOINT, member, &request).await {
-                    Ok(reply) => return Some(reply),
-                    Err(CallError::Unsupported { .. }) if member == lease.origin => return None,
+                    Ok(reply) => return reply,
                     Err(error) => tracing::debug!(%member, %error, "request for an image's pin failed"),
                 }
             }
@@ -84,11 +83,11 @@ impl ImagePins for Client {
         let reply = tokio::time::timeout(WAIT_MAX, self.call(lease, image, None)).await.map_err(|_| {
             Reason::new(ReasonCode::PeerUnreachable, "no custodian of the task responded with the digest of its image")
         })?;
-        Ok(reply.and_then(|reply| reply.earlier))
+        Ok(reply.earlier)
     }
 
     async fn set(&self, lease: &RunLease, image: &str, digest: &str) -> bool {
-        self.call(lease, image, Some(digest)).await.is_some_and(|reply| reply.earlier.is_none())
+        self.call(lease, image, Some(digest)).await.earlier.is_none()
     }
 
     async fn restart(&self, run: Attempt, reason: Reason) {

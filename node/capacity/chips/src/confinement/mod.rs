@@ -13,7 +13,6 @@ use futures::future::join_all;
 use node_api::page::{LIMIT_MAX, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_http::ports::Search;
-use node_mesh::CallError;
 use node_tasks::service::resolve::Resolver;
 use node_telemetry::spawn::spawn_blocking;
 use path::PathRequest;
@@ -116,9 +115,6 @@ impl Chips {
                 Ok(found) => {
                     servers.extend(found.servers.into_iter().map(|server| (member, server)));
                     gaps.extend(found.has_private_pools.then(|| format!("; {region} keeps some chips private")));
-                }
-                Err(CallError::Unsupported { .. }) => {
-                    gaps.push(format!("; {region} runs a release before 0.5.0, which cannot confine tasks"));
                 }
                 Err(_) => {
                     gaps.push(format!("; {region} did not respond"));

@@ -115,7 +115,7 @@ impl Bought {
 
     /// Whether `sold` has the terms that it was confirmed with or, before that, terms which the order allows.
     fn accepts_terms_of(&self, sold: &Booking) -> bool {
-        // A provider that was rolled back to an earlier release has none.
+        // A booking that was sold before bookings had terms has none.
         sold.terms.is_none_or(|terms| match &self.booking {
             Some(known) => known.terms == Some(terms),
             None => self.order.terms_max.is_some_and(|limit| terms.is_within(&limit)),
@@ -127,9 +127,6 @@ impl Bought {
         let is_pending = self.pending.as_ref() == Some(request);
         let Response { booking, refusal, copy, delivery } = match response {
             Ok(response) => response,
-            Err(CallError::Unsupported { .. }) if self.booking.is_none() => {
-                Response { refusal: Some("the region's release has no bookings".to_owned()), ..Response::default() }
-            }
             Err(error) if is_pending => return self.problem = Some(error.to_string()),
             Err(_) => return,
         };

@@ -60,14 +60,11 @@ impl Bought {
 }
 
 impl Bookings {
-    /// Sends a request to a booking's provider. One of an earlier release counts a cancellation from its arrival.
+    /// Sends a request to a booking's provider. A cancellation carries the time at which it was made.
     pub(super) async fn send(&self, row: &Bought, change: (Request, SignedPurchase)) -> Result<Response, CallError> {
         if let (Request::Cancel(_), Some(made_at)) = (&change.0, row.cancelled_at) {
             let dated = (change.0.clone(), change.1.clone(), made_at);
-            match self.mesh.call(DATED_CHANGE, row.provider, &dated).await {
-                Err(CallError::Unsupported { .. }) => {}
-                response => return response,
-            }
+            return self.mesh.call(DATED_CHANGE, row.provider, &dated).await;
         }
         self.mesh.call(CHANGE, row.provider, &change).await
     }

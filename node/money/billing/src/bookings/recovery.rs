@@ -8,7 +8,7 @@ use consensus_billing::{SignedBooking, SignedPurchase};
 use consensus_core::negotiation::Booking;
 use cpi::ids::{MemberId, TaskId};
 use node_api::problem::{ApiError, Code};
-use node_mesh::{CallError, Endpoint, StreamClass};
+use node_mesh::{Endpoint, StreamClass};
 use std::error::Error;
 
 const COPIES: Endpoint<(), Vec<SignedBooking>> = Endpoint::new("bookings.copies").bytes_max(1 << 10, 2 << 20);
@@ -76,10 +76,7 @@ impl Bookings {
     async fn recover_purchases(&self, provider: MemberId) -> Result<(), Failure> {
         let mut after: Option<TaskId> = None;
         loop {
-            let page = match self.mesh.call(PURCHASES, provider, &after).await {
-                Err(CallError::Unsupported { .. }) => return Ok(()),
-                page => page?,
-            };
+            let page = self.mesh.call(PURCHASES, provider, &after).await?;
             let last = page.last().map(|(id, ..)| *id);
             if last <= after {
                 break;
@@ -124,10 +121,7 @@ impl Bookings {
     }
 
     async fn recover_sales(&self, buyer: MemberId) -> Result<(), Failure> {
-        let copies = match self.mesh.call(COPIES, buyer, &()).await {
-            Err(CallError::Unsupported { .. }) => return Ok(()),
-            copies => copies?,
-        };
+        let copies = self.mesh.call(COPIES, buyer, &()).await?;
         let (me, federation) = (self.accounts.me, self.accounts.federation);
         let mut rows = self.sold.lock().await;
         for copy in &copies {

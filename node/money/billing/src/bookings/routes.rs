@@ -161,7 +161,6 @@ async fn offers(
     for (member, response) in responses {
         match response {
             Ok(offers) => found.extend(offers.into_iter().filter(|offer| offer.provider == member)),
-            Err(CallError::Unsupported { .. }) => {}
             Err(error) => {
                 let region = bookings.accounts.members.region(member);
                 if let CallError::Refused { message, .. } = error {

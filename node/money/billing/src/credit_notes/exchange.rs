@@ -92,10 +92,6 @@ impl CreditNotes {
                 Some(error) => Err(error.clone()),
                 None => self.mesh.call(REQUEST, provider, &request).await.map_err(|error| match error {
                     CallError::Refused { .. } => error.to_string(),
-                    CallError::Unsupported { .. } => {
-                        "the provider's release has no credit notes; ask it to run `causeway receipt correct`"
-                            .to_owned()
-                    }
                     _ => unreachable.entry(provider).or_insert_with(|| error.to_string()).clone(),
                 }),
             };

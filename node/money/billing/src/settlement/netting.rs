@@ -15,20 +15,16 @@ use futures::future::join_all;
 use node_api::billing::payment::{NettingMismatch, NettingProposal, NettingTransfer};
 use node_api::billing::statement::saturate;
 use node_api::problem::{ApiError, Code};
-use node_mesh::{Codec, Endpoint, FrameHandler, Route, StreamClass};
+use node_mesh::{Codec, Endpoint, FrameHandler, StreamClass};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const VERSION: u8 = 1;
-const ENDPOINT: Endpoint<Request, Reply> = Endpoint::released(
-    "netting",
-    Route::Class(StreamClass::Billing),
-    Codec::bincode::<VERSION>(),
-    Codec::bincode::<VERSION>(),
-)
-.bytes_max(64, MESSAGE_BYTES_MAX);
+const ENDPOINT: Endpoint<Request, Reply> =
+    Endpoint::on_class("netting", StreamClass::Billing, Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>())
+        .bytes_max(64, MESSAGE_BYTES_MAX);
 /// Timeout for [`Request::TakesPart`].
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for [`Request::Debts`], which waits for two rounds of probes.

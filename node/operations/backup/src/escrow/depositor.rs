@@ -10,7 +10,7 @@ use cpi::ids::{ContentDigest, MemberId};
 use futures::future::join_all;
 use node_config::Config;
 use node_membership::known::KnownMembers;
-use node_mesh::{CallError, MeshHandle, PeerEvent};
+use node_mesh::{MeshHandle, PeerEvent};
 use node_storage::layout::ESCROWED;
 use node_storage::restore::EscrowBarrier;
 use node_tasks::places::escrow_holders;
@@ -91,7 +91,6 @@ struct Peer {
     index: Option<Index>,
     /// Whether that was on the current connection.
     is_confirmed: bool,
-    is_unsupported: bool,
 }
 
 impl Peer {
@@ -156,7 +155,6 @@ impl Driver {
     fn reconnected(&mut self, member: Option<MemberId>) {
         for (_, peer) in self.peers.iter_mut().filter(|(id, _)| member.is_none_or(|member| member == **id)) {
             peer.is_confirmed = false;
-            peer.is_unsupported = false;
         }
     }
 
@@ -190,7 +188,7 @@ impl Driver {
         let mut calls = Vec::new();
         for (member, peer) in &self.peers {
             let index = if fits && holders.contains(member) { &current } else { &withdrawal };
-            if !peer.has(index) && !peer.is_unsupported && self.mesh.is_connected(*member) {
+            if !peer.has(index) && self.mesh.is_connected(*member) {
                 due.push((*member, index));
                 calls.push(self.send(*member, peer.index.as_ref(), index));
             }
@@ -202,7 +200,6 @@ impl Driver {
             peer.is_confirmed = result.is_ok();
             match result {
                 Ok(()) => peer.index = Some(index.clone()),
-                Err(EscrowError::Call(CallError::Unsupported { .. })) => peer.is_unsupported = true,
                 Err(error) => tracing::debug!(%member, %error, "failed to update the escrow; will retry"),
             }
         }

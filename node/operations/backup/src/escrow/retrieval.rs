@@ -6,7 +6,7 @@ use super::{BYTES_MAX, EscrowError, FETCH, FIND, Found, OWN, Own};
 use consensus_store::{RecordBatch, Records};
 use cpi::ids::MemberId;
 use futures::future::join_all;
-use node_mesh::{CallError, MeshHandle};
+use node_mesh::MeshHandle;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -41,7 +41,7 @@ impl Search {
         for (member, response) in members.iter().zip(responses) {
             let result = match response {
                 Ok(Some(found)) => self.consider(own, mesh, *member, found).await,
-                Ok(None) | Err(CallError::Unsupported { .. }) => Ok(()),
+                Ok(None) => Ok(()),
                 Err(error) => Err(error.into()),
             };
             match result {

@@ -8,7 +8,6 @@ use cpi::reason::Reason;
 use node_api::access::Owner;
 use node_api::backups::RESTORED_PROJECT;
 use node_api::machines::MachineState;
-use node_mesh::CallError;
 use node_storage::restore;
 use node_telemetry::background::{self, Ticks};
 use std::collections::BTreeSet;
@@ -53,10 +52,7 @@ impl Machines {
     async fn compare_with(&self, member: MemberId, restored_at_ms: u64) -> Result<(), Reason> {
         let mut after = None;
         for _ in 0..PAGES_MAX {
-            let page = match self.parts.mesh.call(INVENTORY, member, &after).await {
-                Err(CallError::Unsupported { .. }) => break,
-                page => page.map_err(failed)?,
-            };
+            let page = self.parts.mesh.call(INVENTORY, member, &after).await.map_err(failed)?;
             let Some((last, _)) = page.last() else { break };
             after = Some(*last);
 

@@ -101,7 +101,8 @@ impl Machines {
     }
 
     pub(crate) fn no_response(&self, member: MemberId, error: &CallError) -> Reason {
-        call_failure(&self.parts.members.region(member), error)
+        let region = self.parts.members.region(member);
+        Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})"))
     }
 
     /// Stores a machine, and then passes its periods to billing. One that is deleted is forgotten after that.
@@ -183,16 +184,6 @@ impl Machines {
     }
 }
 
-fn call_failure(region: &str, error: &CallError) -> Reason {
-    match error {
-        CallError::Unsupported { .. } => {
-            let detail = format!("the release of {region} rents no machines; that needs 0.5.0 or later");
-            Reason::new(ReasonCode::BackendUnsupported, detail)
-        }
-        _ => Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})")),
-    }
-}
-
 /// What stands for the report of a region that has left the federation.
 fn without_provider(owned: &Owned) -> Report {
     let is_deletion = owned.request.as_ref().is_some_and(|request| request.action == Action::Delete);
@@ -207,22 +198,4 @@ fn without_provider(owned: &Owned) -> Report {
         ..owned.status.clone()
     };
     Report { status, periods: Vec::new() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_older_release_is_not_taken_for_a_silent_region() {
-        let member = MemberId(2);
-        let endpoint = "machines.offers";
-
-        let older = call_failure("dalian", &CallError::Unsupported { member, endpoint });
-        assert_eq!(older.code, ReasonCode::BackendUnsupported);
-        assert_eq!(older.detail, "the release of dalian rents no machines; that needs 0.5.0 or later");
-
-        let silent = call_failure("dalian", &CallError::Timeout { member, endpoint });
-        assert_eq!(silent.code, ReasonCode::PeerUnreachable);
-    }
 }

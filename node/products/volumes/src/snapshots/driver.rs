@@ -14,7 +14,6 @@ use node_api::problem::{ApiError, Code};
 use node_api::time::now_ms;
 use node_api::volume_snapshots::SnapshotOrder;
 use node_api::volumes::VolumeState;
-use node_mesh::CallError;
 use node_storage::gate::{self, Action};
 use node_storage::restore;
 use node_tasks::service::volume_moves::{RESTORE_KEY_PREFIX, SNAPSHOT_KEY_PREFIX};
@@ -197,7 +196,7 @@ impl Snapshots {
                 let why = "its snapshot needs a task, which only `volume move` runs, and only in an open pool";
                 return Err(StepError::Final(why.to_owned()));
             }
-            Ok(ExportStatus::Unsupported) | Err(CallError::Unsupported { .. }) => operation.export = None,
+            Ok(ExportStatus::Unsupported) => operation.export = None,
             Ok(ExportStatus::ByRunner) => {
                 operation.export = None;
                 operation.is_streamed = true;

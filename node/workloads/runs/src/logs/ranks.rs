@@ -5,7 +5,7 @@ use adapter_contract::contract::{Adapter, AdapterError, LogChunk, LogStream, Run
 use adapter_files::log::Part;
 use cpi::ids::MemberId;
 use cpi::reason::ReasonCode;
-use node_mesh::{CallError, Codec, Endpoint, MeshHandle};
+use node_mesh::{Codec, Endpoint, MeshHandle};
 use serde::{Deserialize, Serialize};
 
 /// The response is `None` if the run's backend does not keep its ranks' logs apart.
@@ -83,7 +83,7 @@ async fn respond(logs: LogService, me: MemberId, from: MemberId, request: Reques
     }
 }
 
-/// Reads a chunk from `provider`, which may be this node. `None` if its release or backend cannot read one rank's logs.
+/// Reads a chunk from `provider`, which may be this node. `None` if its backend cannot read one rank's logs.
 pub async fn read(
     mesh: &MeshHandle,
     provider: MemberId,
@@ -94,8 +94,5 @@ pub async fn read(
     bytes_max: usize,
 ) -> Result<Option<LogChunk>, ReadLogError> {
     let request = Request { key, rank, stream: stream_of(part), offset, bytes_max };
-    match mesh.call(ENDPOINT, provider, &request).await {
-        Err(CallError::Unsupported { .. }) => Ok(None),
-        response => response.map_err(|error| read_error(provider, error)),
-    }
+    mesh.call(ENDPOINT, provider, &request).await.map_err(|error| read_error(provider, error))
 }

@@ -6,7 +6,7 @@ use super::inputs::{InputArtifact, named_inputs};
 use consensus_core::negotiation::{FileRef, LeasePhase};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::ReasonCode;
-use node_mesh::{CallError, Endpoint};
+use node_mesh::Endpoint;
 use node_storage::restore;
 use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
@@ -68,10 +68,7 @@ impl TaskService {
             return Ok(());
         }
 
-        match self.parts.mesh.call(RETURN_INPUTS, provider, &id).await {
-            Err(CallError::Unsupported { .. }) => return Ok(()),
-            result => result?,
-        }
+        self.parts.mesh.call(RETURN_INPUTS, provider, &id).await?;
 
         // The manifests of folders name their parts.
         let bytes_max = task.record.need.input_bytes;

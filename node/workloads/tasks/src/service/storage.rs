@@ -15,14 +15,7 @@ use node_api::tasks::{ReasonView, TaskView};
 use node_api::time::now_ms;
 use node_artifacts::projects::ProjectArtifacts;
 use node_artifacts::{ArtifactStore, Deletion};
-use node_mesh::Endpoint;
-use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Removes artifacts that nothing needs, such as the inputs that ended runs have left. They would stay for a day.
-pub(super) const EVICT: Endpoint<Vec<ContentDigest>, ()> =
-    Endpoint::new("artifacts.evict").bytes_max(128 << 10, 1 << 10);
-pub(super) const EVICTED_PER_CALL: usize = 1_000;
 
 /// Whether a task's results wait for space.
 pub(super) fn waits_for_space(task: &TaskView) -> bool {
@@ -168,15 +161,6 @@ impl TaskService {
         Ok((deleted, members))
     }
 
-    /// Lets origins remove deleted files from this region's cache.
-    pub fn serve_evictions(&self) {
-        let uploads = uploads(self.read_model(), &self.parts.store);
-        self.parts.mesh.serve(EVICT, uploads, |uploads, _, digests: Vec<ContentDigest>| async move {
-            let evicted = spawn_blocking(move || uploads.forget(None, &digests)).await;
-            evicted.map_err(|error| error.to_string())?.map_err(|error| error.detail)
-        });
-    }
-
     /// Marks `id` as deleted for the escrow, and orders the custodians and providers of its tasks to delete their copies.
     /// `files` has what each task had pinned. Returns those regions. Blocking.
     fn record_deletion(
@@ -221,6 +205,3 @@ impl TaskService {
         Ok(members)
     }
 }
-
-#[cfg(test)]
-golden::calls!(EVICT);

@@ -93,7 +93,7 @@ impl Endpoints {
         };
         let endpoint = match Request::Endpoint.send::<Endpoint>(mesh, member, REQUEST_TIMEOUT).await {
             Ok(endpoint) => Some(endpoint).filter(|endpoint| self.is_usable(mesh, member, &endpoint.url)),
-            Err(CallError::Refused { .. } | CallError::Unsupported { .. } | CallError::Codec { .. }) => known,
+            Err(CallError::Refused { .. } | CallError::Codec { .. }) => known,
             Err(_) => return known,
         };
         self.cache().insert(member, (Instant::now(), endpoint.clone()));

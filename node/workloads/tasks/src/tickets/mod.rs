@@ -106,7 +106,6 @@ impl Tickets {
         let forwarded = Request::Cancel(ticket.text.clone()).send::<()>(&parts.mesh, holder, CANCEL_TIMEOUT).await;
         if let Err(error) = forwarded {
             let cause = match error {
-                CallError::Unsupported { .. } => "its release does not accept tickets".to_owned(),
                 CallError::Refused { message, .. } => format!("did not cancel it ({message})"),
                 _ => "does not respond".to_owned(),
             };

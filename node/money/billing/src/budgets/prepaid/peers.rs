@@ -12,7 +12,7 @@ use consensus_billing::store::ReadError;
 use consensus_store::Records;
 use cpi::ids::MemberId;
 use futures::future::join_all;
-use node_mesh::{CallError, Endpoint, MeshHandle};
+use node_mesh::{Endpoint, MeshHandle};
 use node_storage::{Table, tables};
 use node_telemetry::background::Ticks;
 use serde::{Deserialize, Serialize};
@@ -94,16 +94,15 @@ impl Budgets {
 
     /// Fetches the copies from each member that has not responded yet.
     async fn fetch_copies(&self, mesh: &MeshHandle, fetched: &mut BTreeSet<MemberId>) {
-        let is_due =
-            |it: &MemberId| *it != self.accounts.me && !fetched.contains(it) && mesh.capabilities(*it).is_some();
+        let is_due = |it: &MemberId| *it != self.accounts.me && !fetched.contains(it) && mesh.is_greeted(*it);
         let members: Vec<MemberId> = self.accounts.members.load().keys().copied().filter(is_due).collect();
         let responses = join_all(members.iter().map(|member| mesh.call(FETCH, *member, &()))).await;
         for (member, response) in members.into_iter().zip(responses) {
-            let is_done = match response {
-                Ok(copies) => self.take_back(member, &copies).await.is_ok(),
-                Err(error) => matches!(error, CallError::Unsupported { .. }),
-            };
-            fetched.extend(is_done.then_some(member));
+            if let Ok(copies) = response
+                && self.take_back(member, &copies).await.is_ok()
+            {
+                fetched.insert(member);
+            }
         }
     }
 
@@ -140,8 +139,7 @@ impl Budgets {
             let is_current = |(at, account, known): &(Instant, Account, Figures)| {
                 at.elapsed() < INTERVAL.1 && *account == entry.account && known == figures
             };
-            if fetched.contains(buyer) && mesh.capabilities(*buyer).is_some() && !sent.get(key).is_some_and(is_current)
-            {
+            if fetched.contains(buyer) && mesh.is_greeted(*buyer) && !sent.get(key).is_some_and(is_current) {
                 due.push((key.clone(), *buyer, entry.account.clone(), figures.clone()));
             }
         }
@@ -149,8 +147,7 @@ impl Budgets {
             let copy = account.clone();
             let signed = self.accounts.read(move |billing| billing.sign_account(&copy)).await.ok()?;
             let response = mesh.call(UPDATE, buyer, &Update { signed, figures: figures.clone() }).await;
-            matches!(response, Ok(()) | Err(CallError::Unsupported { .. }))
-                .then(|| (key, (Instant::now(), account, figures)))
+            response.is_ok().then(|| (key, (Instant::now(), account, figures)))
         });
         sent.extend(join_all(calls).await.into_iter().flatten());
     }

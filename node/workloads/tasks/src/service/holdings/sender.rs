@@ -8,20 +8,16 @@ use crate::negotiation::copies::inputs_to_copy;
 use crate::places::Policy;
 use crate::records::holdings::{CLEARED, REMOVALS, Removal};
 use crate::service::TaskService;
-use crate::service::storage::{EVICT, EVICTED_PER_CALL};
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use node_api::storage::PurgeView;
 use node_api::time::now_ms;
-use node_artifacts::ArtifactFetcher;
-use node_mesh::CallError;
 use node_storage::gate;
 use node_storage::gate::Action;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
 
 /// The calls to one region that run at once.
 const CALLS_AT_ONCE: usize = 4;
@@ -31,8 +27,6 @@ const REPEATED_MS: u64 = 400 * 86_400_000;
 /// What became of a removal.
 enum Progress {
     Confirmed,
-    /// The region's release has deleted what it can, and cannot confirm it.
-    Unconfirmed,
     /// It is no longer needed.
     Dropped,
     Waiting,
@@ -49,10 +43,8 @@ impl TaskService {
 
         let mut view = PurgeView::default();
         for (member, response) in members.iter().zip(join_all(calls).await) {
-            match response {
-                Ok(()) => {}
-                Err(CallError::Unsupported { .. }) => view.too_old.push(self.parts.members.region(*member)),
-                Err(_) => view.unreachable.push(self.parts.members.region(*member)),
+            if response.is_err() {
+                view.unreachable.push(self.parts.members.region(*member));
             }
         }
         view
@@ -117,10 +109,7 @@ impl TaskService {
                 CLEARED.put(&mut batch, &id, &cleared);
                 REMOVALS.delete(&mut batch, &key);
             }
-            Progress::Unconfirmed if removal.is_purge => {
-                REMOVALS.put(&mut batch, &key, &Removal { is_unconfirmed: true, ..removal });
-            }
-            Progress::Confirmed | Progress::Unconfirmed | Progress::Dropped => REMOVALS.delete(&mut batch, &key),
+            Progress::Confirmed | Progress::Dropped => REMOVALS.delete(&mut batch, &key),
             Progress::Waiting | Progress::Unreachable => return Ok(progress),
         }
         records.commit(batch).await?;
@@ -143,10 +132,6 @@ impl TaskService {
         if !mesh.is_connected(member) {
             return Ok(Progress::Unreachable);
         }
-        // It is asked again once it has been upgraded.
-        if removal.is_unconfirmed && mesh.call(CAN_PURGE, member, &()).await.is_err() {
-            return Ok(Progress::Waiting);
-        }
 
         let mut request = RemovalRequest {
             task: id,
@@ -168,10 +153,6 @@ impl TaskService {
         Ok(match mesh.call(REMOVE, member, &request).await {
             Ok(true) => Progress::Confirmed,
             Ok(false) => Progress::Waiting,
-            Err(CallError::Unsupported { .. }) if removal.is_unconfirmed || !request.missing.is_empty() => {
-                Progress::Waiting
-            }
-            Err(CallError::Unsupported { .. }) => self.send_to_older_release(member, &request).await,
             Err(error) => {
                 tracing::debug!(%member, task_id = %id, %error, "removal not confirmed; will retry");
                 if mesh.is_connected(member) && matches!(mesh.call(CAN_PURGE, member, &()).await, Ok(())) {
@@ -214,21 +195,5 @@ impl TaskService {
             }
         }
         Ok(files)
-    }
-
-    async fn send_to_older_release(&self, member: MemberId, request: &RemovalRequest) -> Progress {
-        let mesh = &self.parts.mesh;
-        let peers = ArtifactFetcher::new(mesh.me(), self.parts.store.clone(), Arc::new(mesh.clone()));
-        if !peers.send_deletion(member, request.task).await {
-            return Progress::Unreachable;
-        }
-
-        for page in request.cached.chunks(EVICTED_PER_CALL) {
-            match mesh.call(EVICT, member, &page.to_vec()).await {
-                Ok(()) | Err(CallError::Unsupported { .. }) => {}
-                Err(_) => return Progress::Unreachable,
-            }
-        }
-        Progress::Unconfirmed
     }
 }

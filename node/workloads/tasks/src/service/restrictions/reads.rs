@@ -9,7 +9,7 @@ use cpi::reason::Reason;
 use node_api::audit::{AuditEntry, AuditOutcome};
 use node_api::time::timestamp;
 use node_http::audit::AuditLog;
-use node_mesh::{CallError, Endpoint};
+use node_mesh::Endpoint;
 use node_storage::{Table, tables};
 use node_telemetry::background;
 use serde::{Deserialize, Serialize};
@@ -114,13 +114,9 @@ impl TaskService {
                 continue;
             }
 
-            match self.parts.mesh.call(REPORT, origin, &reads).await {
-                // An older release takes no reports. The read stays in this region's log.
-                Ok(()) | Err(CallError::Unsupported { .. }) => {}
-                Err(error) => {
-                    tracing::debug!(member = %origin, %error, "failed to report reads; will retry");
-                    continue;
-                }
+            if let Err(error) = self.parts.mesh.call(REPORT, origin, &reads).await {
+                tracing::debug!(member = %origin, %error, "failed to report reads; will retry");
+                continue;
             }
             let mut batch = consensus_store::RecordBatch::default();
             keys.iter().for_each(|key| UNREPORTED.delete(&mut batch, key));
