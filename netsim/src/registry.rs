@@ -19,10 +19,10 @@ use consensus_base::time::Timestamp;
 use consensus_registry::command::JoinRequest;
 use consensus_registry::freshness::beacon::{Beacon, Proof};
 use consensus_registry::freshness::moment::Moment;
-use consensus_registry::internal::{Command, Entry, EntryBody, Statement};
 use consensus_registry::kv::MemoryKv;
 use consensus_registry::{
-    Admission, FederationPolicy, Genesis, Proposal, Registration, RegistryReader, RegistryState, Standing,
+    Admission, Command, Entry, EntryBody, FederationPolicy, Genesis, Proposal, Registration, RegistryReader,
+    RegistryState, Standing, Statement,
 };
 use cpi::identifier::Cpi;
 use cpi::ids::StableKey;
@@ -245,7 +245,7 @@ impl Model {
                     let entry = self.log[index as usize].0.clone();
                     let kv = &mut self.replicas[replica].kv;
                     let mut summary = RegistryState::summary(kv);
-                    RegistryState::apply_entry(kv, &mut summary, index + 1, &entry);
+                    RegistryState::apply(kv, &mut summary, index + 1, &entry);
                 }
                 self.replicas[replica].applied = until;
                 self.note("apply", replica, until);

@@ -245,10 +245,9 @@ impl RegistryHandle {
     async fn pull(&self, source: MemberId, wait: Duration, pace: &Pace) -> Result<Pulled, String> {
         let applied = self.inner.raft().metrics().borrow_watched().last_applied;
         let (after, wait_ms) = (applied.map(Into::into), wait.as_millis() as u32);
-        let requests =
-            |bytes_max| [PeerRequest::PullUpTo { after, wait_ms, bytes_max }, PeerRequest::Pull { after, wait_ms }];
+        let request = |bytes_max| PeerRequest::PullUpTo { after, wait_ms, bytes_max };
         let asked = Moment::now();
-        match self.download(source, RaftClass::Forward, pace, requests).await.map_err(|error| error.to_string())? {
+        match self.download(source, RaftClass::Forward, pace, request).await.map_err(|error| error.to_string())? {
             PeerResponse::Pulled { prev, entries, beacon, age_ms } => {
                 let age = Duration::from_millis(age_ms) + asked.under_way_at(Moment::now(), wait);
                 self.take_pulled(source, applied, prev, &entries, &beacon, age).await
@@ -379,13 +378,9 @@ impl RegistryHandle {
         for (file, (_, size)) in files.iter().enumerate() {
             let (file, mut offset) = (file as u32, 0);
             while offset < *size {
-                let requests = |bytes_max| {
-                    [
-                        PeerRequest::PullPieceUpTo { snapshot: name.clone(), file, offset, bytes_max },
-                        PeerRequest::PullPiece { snapshot: name.clone(), file, offset },
-                    ]
-                };
-                let response = self.download(source, RaftClass::Snapshot, pace, requests).await;
+                let request =
+                    |bytes_max| PeerRequest::PullPieceUpTo { snapshot: name.clone(), file, offset, bytes_max };
+                let response = self.download(source, RaftClass::Snapshot, pace, request).await;
                 let PeerResponse::Piece(bytes) = response.map_err(|error| text(&error))? else {
                     return Err("unexpected response type for a snapshot chunk".to_owned());
                 };
@@ -406,26 +401,20 @@ impl RegistryHandle {
         Ok(Pulled::Progress)
     }
 
-    /// Requests as many bytes of entries or of a snapshot as suit the link. `requests` builds the request for a size,
-    /// and its unsized form for a source of release 0.1.0, which cannot decode the first.
+    /// Requests as many bytes of entries or of a snapshot as suit the link. `request` builds the request for a size.
     async fn download(
         &self,
         source: MemberId,
         class: RaftClass,
         pace: &Pace,
-        requests: impl FnOnce(u32) -> [PeerRequest; 2],
+        request: impl FnOnce(u32) -> PeerRequest,
     ) -> Result<PeerResponse, TransportError> {
-        let call = |request: PeerRequest, bytes: usize| {
-            let frame = wire::encode_frame(&request).into();
-            self.inner.transport.call(source, class, frame, PULL_TIMEOUT + transfer_time_max(bytes))
-        };
         let (bytes_max, began) = (pace.window().min(ENTRIES_BYTES_MAX), Instant::now());
-        let [sized, fallback] = requests(bytes_max as u32);
+        let frame = wire::encode_frame(&request(bytes_max as u32)).into();
         // One entry may be larger than the size that was asked for.
-        let bytes = match call(sized, bytes_max.max(ENVELOPE_BYTES_MAX)).await {
-            Err(TransportError::Refused { .. }) => call(fallback, ENTRIES_BYTES_MAX).await?,
-            other => other?,
-        };
+        let timeout = PULL_TIMEOUT + transfer_time_max(bytes_max.max(ENVELOPE_BYTES_MAX));
+        let bytes = self.inner.transport.call(source, class, frame, timeout).await?;
+
         // The time of a small response is mostly that of the long poll.
         if bytes.len() >= bytes_max / 2 {
             pace.record(bytes.len(), began.elapsed());

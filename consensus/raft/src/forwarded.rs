@@ -1,16 +1,17 @@
-//! Checks on commands forwarded by peers. Replays are answered from the stored outcome; refusals are reported with the
-//! sender.
+//! Checks on commands before they enter the log. This is the only place that holds back a command whose ring version is
+//! not active. A peer's replays are answered from the stored outcome, and its refusals are reported with the sender.
 
 use crate::handle::RegistryHandle;
 use crate::status::RefusalWatch;
 use crate::wire::{PeerRequest, PeerResponse};
 use consensus_registry::command::RING_VERSION_MAX;
-use consensus_registry::internal::Statement;
+use consensus_registry::governance::VotingStatus;
 use consensus_registry::pending::ClaimRefused;
-use consensus_registry::{Response, Settled};
+use consensus_registry::propose_error::ProposeError;
+use consensus_registry::{Response, Settled, Statement};
 use cpi::ids::MemberId;
 use futures::future::BoxFuture;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Timeout for asking a member which ring version it supports.
 const VERSION_WAIT: Duration = Duration::from_secs(2);
@@ -33,7 +34,7 @@ impl RegistryHandle {
             self.report_refusal(from, ClaimRefused::from(&error).name(), &sentence);
             sentence
         })?;
-        if !self.can_do(&statement) {
+        if !self.is_active(statement.command.ring_version()) {
             let sentence = "the command requires a ring version that is not active yet";
             self.report_refusal(from, "format", sentence);
             return Err(sentence.to_owned());
@@ -41,24 +42,60 @@ impl RegistryHandle {
         Ok(statement)
     }
 
-    /// Whether the active ring version supports the command.
-    pub(super) fn can_do(&self, statement: &Statement) -> bool {
-        let version = statement.command.ring_version();
-        version == 1 || self.reader().summary().is_some_and(|summary| version <= summary.ring_version)
+    /// The ring version of the local replica; 0 before the genesis is applied.
+    pub fn ring_version(&self) -> u32 {
+        self.reader().summary().map_or(0, |summary| summary.ring_version)
     }
 
-    /// The newest ring version that all members' nodes support; `None` if any of them does not respond.
-    pub fn ring_version_of_all(&self) -> BoxFuture<'_, Option<u32>> {
+    fn is_active(&self, version: u32) -> bool {
+        version == 1 || version <= self.ring_version()
+    }
+
+    /// Waits until the ring version that `statement` requires is active. A node raises it as soon as the registry has a
+    /// quorum, so a timeout means that there is none.
+    pub(super) async fn wait_for_ring_version(
+        &self,
+        statement: &Statement,
+        until: Instant,
+    ) -> Result<(), ProposeError> {
+        let version = statement.command.ring_version();
+        let mut applied = self.watch_applied();
+
+        while !self.is_active(version) {
+            let changed = tokio::time::timeout_at(until.into(), applied.changed()).await;
+            changed.map_err(|_| ProposeError::NoQuorum)?.map_err(|_| ProposeError::Stopped)?;
+        }
+        Ok(())
+    }
+
+    /// Whether every counted member reports a release that supports ring version `version`.
+    ///
+    /// A member on probation need not respond, because its probation lasts as long as it is away, but it must not report
+    /// a lower version. Dormant and suspended members are not asked, since they could block the version for ever.
+    pub fn members_support(&self, version: u32) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let mut version = RING_VERSION_MAX;
-            for record in self.reader().roster().iter().filter(|record| record.member != self.inner.member) {
-                match self.ask(record.member, &PeerRequest::RingVersion, VERSION_WAIT).await {
-                    Ok(PeerResponse::Index(theirs)) => version = version.min(u32::try_from(theirs).unwrap_or(u32::MAX)),
-                    _ => return None,
+            let Some(members) = self.voting_statuses() else { return false };
+
+            for (member, status) in members {
+                if member == self.inner.member || matches!(status, VotingStatus::Dormant | VotingStatus::Inactive) {
+                    continue;
+                }
+                let agrees = match self.ask(member, &PeerRequest::RingVersion, VERSION_WAIT).await {
+                    Ok(PeerResponse::Index(newest)) => newest >= u64::from(version),
+                    _ => status == VotingStatus::Probation,
+                };
+                if !agrees {
+                    return false;
                 }
             }
-            Some(version)
+            version <= RING_VERSION_MAX
         })
+    }
+
+    fn voting_statuses(&self) -> Option<Vec<(MemberId, VotingStatus)>> {
+        let reader = self.reader();
+        let electorate = reader.electorate()?;
+        Some(reader.roster().iter().map(|record| (record.member, electorate.status(record.member))).collect())
     }
 
     /// Returns the stored outcome of an already applied command, so that a replay does not grow the log.

@@ -19,9 +19,8 @@ use consensus_base::time::Timestamp;
 use consensus_registry::command::statement_entry;
 use consensus_registry::freshness::beacon::{Proof, Relayed};
 use consensus_registry::freshness::moment::{Moment, Wakes};
-use consensus_registry::internal::Statement;
 use consensus_registry::propose_error::ProposeError;
-use consensus_registry::{RegionNames, RegistryReader, command};
+use consensus_registry::{RegionNames, RegistryReader, Statement, command};
 use consensus_store::StateDb;
 use cpi::ids::{ContentDigest, MemberId};
 use ed25519_dalek::SigningKey;
@@ -110,19 +109,19 @@ impl RegistryHandle {
     }
 
     /// Commits a signed command, forwarding it to the leader if necessary. Returns once it is applied locally, or one
-    /// second after the commit; the result has the log index to wait for.
+    /// second after the commit; the result has the log index to wait for. A command whose ring version is not active
+    /// yet waits for it.
     ///
     /// # Errors
     /// After an error it is safe to resend the same bytes: a command that was applied returns its first outcome.
     pub fn propose(&self, envelope: Vec<u8>, deadline: Duration) -> BoxFuture<'_, Result<Committed, ProposeError>> {
         Box::pin(async move {
+            let until = Instant::now() + deadline;
             let federation = self.federation();
             let statement =
                 Statement::open(envelope, &federation).map_err(|error| ProposeError::Rejected(error.to_string()))?;
-            if !self.can_do(&statement) {
-                return Err(ProposeError::Rejected("it requires a ring version that is not active yet".to_owned()));
-            }
-            self.propose_known(statement.envelope.into(), statement.digest, deadline).await
+            self.wait_for_ring_version(&statement, until).await?;
+            self.propose_known(statement.envelope.into(), statement.digest, until).await
         })
     }
 
@@ -134,11 +133,13 @@ impl RegistryHandle {
     ) -> BoxFuture<'a, Result<Committed, ProposeError>> {
         Box::pin(async move {
             let envelope = signed.to_bytes();
-            if signed.key != self.inner.signing_key.verifying_key().to_bytes() {
+            let is_own = signed.key == self.inner.signing_key.verifying_key().to_bytes();
+            // Below the newest ring version, the command must be decoded to find the version that it requires.
+            if !is_own || self.ring_version() < command::RING_VERSION_MAX {
                 return self.propose(envelope, deadline).await;
             }
             let digest = ContentDigest::of(&envelope).0;
-            self.propose_known(envelope.into(), digest, deadline).await
+            self.propose_known(envelope.into(), digest, Instant::now() + deadline).await
         })
     }
 
@@ -146,9 +147,8 @@ impl RegistryHandle {
         &self,
         envelope: Bytes,
         digest: [u8; 32],
-        deadline: Duration,
+        until: Instant,
     ) -> Result<Committed, ProposeError> {
-        let until = Instant::now() + deadline;
         // Skip the signature check when the entry comes back through the log.
         let shared = &self.inner.shared;
         shared.known_to_hold(digest);

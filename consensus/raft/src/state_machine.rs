@@ -6,9 +6,8 @@ use crate::types::{LogId, Outcome, SnapshotMeta, StoredMembership, Types};
 use crate::wire;
 use crate::wire::WireProgress;
 use consensus_base::envelope::Federation;
-use consensus_registry::internal::Entry;
 use consensus_registry::kv::{KvRead, KvWrite as _, Overlay};
-use consensus_registry::{RegistryState, Response, Summary, keys};
+use consensus_registry::{Entry, RegistryState, Response, Summary, keys};
 use consensus_store::{Checkpoint, StateDb};
 use futures::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
@@ -129,7 +128,7 @@ impl StateMachine {
                         let federation = summary.as_ref().map_or(self.shared.federation, |summary| summary.federation);
                         let opened = Entry::open_known(&proposal.0, &federation, |digest| self.shared.holds(digest));
                         match opened {
-                            Ok(entry) => Some(RegistryState::apply_entry(&mut overlay, &mut summary, index, &entry)),
+                            Ok(entry) => Some(RegistryState::apply(&mut overlay, &mut summary, index, &entry)),
                             // Every replica refuses these bytes in the same way.
                             Err(error) if error.is_a_refusal() => {
                                 tracing::warn!(index, %error, "skipping an invalid log entry");

@@ -221,7 +221,8 @@ pub enum PeerRequest {
     Beacon {
         envelope: Bytes,
     },
-    /// A follower's request for the committed entries after `after`.
+    /// A follower's request for the committed entries after `after`. Only 0.5.0 sends this and `PullPiece`, after a
+    /// refusal of their sized forms.
     Pull {
         after: Option<WireLogId>,
         wait_ms: u32,
@@ -238,13 +239,13 @@ pub enum PeerRequest {
     Standing {
         to: u64,
     },
-    /// `Pull`, for up to `bytes_max` of entries but at least one. Release 0.1.0 does not know it.
+    /// `Pull`, for up to `bytes_max` of entries but at least one.
     PullUpTo {
         after: Option<WireLogId>,
         wait_ms: u32,
         bytes_max: u32,
     },
-    /// `PullPiece`, for up to `bytes_max`. Release 0.1.0 does not know it.
+    /// `PullPiece`, for up to `bytes_max`.
     PullPieceUpTo {
         snapshot: String,
         file: u32,

@@ -3,8 +3,7 @@
 //! Many identifiers may name chips of one pool and share its prefix. Capacity, servers and chips are counted once per
 //! distinct prefix, so that registering a pool chip by chip does not multiply them. Enterprise, city, class, chips and
 //! capacity are part of the prefix, so they are indexed once per pool. Searches use the text index and the in-memory
-//! catalog instead of these pool entries, which are still written because they are part of the replica hash and replicas
-//! of release 0.1.0 read them.
+//! catalog instead of these pool entries, which are still written because they are part of the replica hash.
 
 use super::keys;
 use super::kv::KvWrite;

@@ -20,7 +20,6 @@
 //! two nodes, and `freshness` bounds the age of a replica.
 
 pub mod command;
-mod compat;
 pub mod freshness;
 pub mod genesis;
 #[cfg(test)]
@@ -29,7 +28,6 @@ pub mod governance;
 pub mod holders;
 pub mod identifier;
 mod index;
-pub mod internal;
 pub mod keys;
 pub mod kv;
 pub mod member;

@@ -135,6 +135,21 @@ fn version_of(proposal: &Proposal) -> u8 {
     }
 }
 
+/// The ring version that a decision with this vote requires. An invalid vote is refused in every version.
+pub(crate) fn ring_version_of(envelope: &[u8]) -> u32 {
+    let vote = Envelope::from_bytes(envelope).ok().and_then(|envelope| {
+        let format = *envelope.body.first()?;
+        codec::decode::<Vote>(format, &envelope.body, VOTE_BYTES_MAX).ok()
+    });
+
+    match vote.map(|vote| vote.motion) {
+        Some(Proposal::Enterprises { .. }) => ENTERPRISES_FROM,
+        Some(Proposal::Location { .. }) => GOVERNANCE_FROM,
+        Some(Proposal::Policy { policy, .. }) if policy.is_majority() => GOVERNANCE_FROM,
+        _ => 1,
+    }
+}
+
 /// A vote with a verified signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedVote {

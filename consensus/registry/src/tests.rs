@@ -67,7 +67,8 @@ impl World {
 
     fn apply(&mut self, entry: &Entry) -> Response {
         self.index += 1;
-        RegistryState::apply(&mut self.kv, self.index, entry)
+        let mut summary = RegistryState::summary(&self.kv);
+        RegistryState::apply(&mut self.kv, &mut summary, self.index, entry)
     }
 
     pub fn signed(&self, key: &SigningKey, sequence: u64, command: &Command) -> Vec<u8> {

@@ -2,14 +2,13 @@
 //!
 //! It uses no sequence number: it is a compare-and-set, and its sender may be unable to reserve one.
 
-use super::command::NewKey;
-use super::internal::Command;
+use super::command::{Command, NewKey};
 use crate::pair::{Record, Request};
 use consensus_base::envelope::{Envelope, Federation, StatementKind};
 use ed25519_dalek::SigningKey;
 use serde::{Deserialize, Serialize};
 
-/// The first ring version with [`PairChange`]. It is raised only for a region that has a standby.
+/// The first ring version with [`PairChange`].
 pub const PAIRS_FROM: u32 = 7;
 
 /// A change of the signer's pair. Its encoding must not change.

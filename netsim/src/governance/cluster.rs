@@ -8,12 +8,12 @@ use consensus_base::envelope::{Envelope, Federation, StatementKind};
 use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_registry::command::JoinRequest;
 use consensus_registry::governance::{Action, Attendance, Contact};
-use consensus_registry::internal::{Command, Entry, EntryBody, Statement};
 use consensus_registry::kv::MemoryKv;
 use consensus_registry::membership::{VoteTable, now_for_votes};
 use consensus_registry::motion::VOTE_LIFETIME_MS;
 use consensus_registry::{
-    Admission, Genesis, Proposal, RegistryReader, RegistryState, Response, SignedVote, Standing, Summary, Vote,
+    Admission, Command, Entry, EntryBody, Genesis, Proposal, RegistryReader, RegistryState, Response, SignedVote,
+    Standing, Statement, Summary, Vote,
 };
 use cpi::ids::MemberId;
 use ed25519_dalek::{Signer as _, SigningKey};
@@ -77,7 +77,7 @@ impl Node {
     fn apply(&mut self, entry: &Entry) -> Response {
         self.applied += 1;
         let kv: &mut MemoryKv = Arc::make_mut(&mut self.kv);
-        RegistryState::apply_entry(kv, &mut self.summary, self.applied as u64, entry)
+        RegistryState::apply(kv, &mut self.summary, self.applied as u64, entry)
     }
 }
 

@@ -3,8 +3,7 @@
 use super::cluster::{Cluster, FOUNDER};
 use super::{ADMISSION_CAP, Bug, DAY_MS, Members, NOTICE_MS, Outcome, STEP_MS};
 use consensus_registry::governance::{Action, Attestation, Change, ELECTORATE_FROM, Rules};
-use consensus_registry::internal::Command;
-use consensus_registry::{FederationPolicy, Proposal, Response, Standing};
+use consensus_registry::{Command, FederationPolicy, Proposal, Response, Standing};
 use cpi::dictionary::Dictionary;
 use cpi::dictionary::difference::{Difference, EntryChange, TableName};
 use cpi::ids::MemberId;

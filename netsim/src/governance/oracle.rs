@@ -3,8 +3,7 @@
 
 use super::{ADMISSION_CAP, DAY_MS, Members, NOTICE_MS, Outcome};
 use consensus_registry::governance::{Action, Attestation, Change, ProposalId};
-use consensus_registry::internal::Command;
-use consensus_registry::{Proposal, RegistryReader, Standing};
+use consensus_registry::{Command, Proposal, RegistryReader, Standing};
 use cpi::dictionary::Dictionary;
 use cpi::dictionary::difference::Difference;
 use cpi::ids::MemberId;

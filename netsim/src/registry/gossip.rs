@@ -6,13 +6,12 @@
 use super::Model;
 use consensus_base::envelope::{Envelope, StatementKind};
 use consensus_base::time::{Monotonic, Now, Timestamp};
-use consensus_registry::internal::{Command, Statement};
 use consensus_registry::membership::{KeptVote, VoteAction, VoteId, VoteRepairResponse, VoteTable, VoteTaken};
 use consensus_registry::motion::VOTE_LIFETIME_MS;
 use consensus_registry::pending::{
     Kept, PendingAction, PendingLimits, PendingTable, RepairResponse, StatementId, Taken,
 };
-use consensus_registry::{Proposal, RegistryReader, SignedVote, Standing, Vote};
+use consensus_registry::{Command, Proposal, RegistryReader, SignedVote, Standing, Statement, Vote};
 use cpi::ids::MemberId;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -152,7 +151,7 @@ impl Model {
         let tables = &mut self.gossip.all[node];
         match payload {
             Payload::Claim(envelope) => Statement::open(envelope, &federation)
-                .is_ok_and(|claim| tables.claims.add(now, claim, age_ms, &registry) == Ok(Taken::New)),
+                .is_ok_and(|claim| tables.claims.offer(now, claim, age_ms, &registry) == Ok(Taken::New)),
             Payload::Vote(envelope) => SignedVote::open(envelope, &federation)
                 .is_ok_and(|vote| tables.votes.offer(now, vote, now.wall, &registry) == Ok(VoteTaken::New)),
         }
@@ -253,7 +252,7 @@ impl Model {
         let old = std::mem::replace(&mut self.gossip.all[node], MemberTables::new(node, 0));
         for (id, kept) in old.kept_claims {
             if let Ok(claim) = Statement::open(kept.envelope.clone(), &federation) {
-                tables.claims.add_stored(now, claim, kept.since, &registry);
+                tables.claims.restore(now, claim, kept.since, &registry);
                 tables.kept_claims.insert(id, kept);
             }
         }

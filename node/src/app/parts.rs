@@ -3,10 +3,9 @@
 
 use async_trait::async_trait;
 use consensus_raft::{RegistryHandle, RegistryStatus};
-use consensus_registry::Standing;
 use consensus_registry::command::MemberUpdate;
-use consensus_registry::internal::Command;
 use consensus_registry::propose_error::ProposeError;
+use consensus_registry::{Command, Standing};
 use cpi::ids::MemberId;
 use node_api::system::Check;
 use node_config::Config;

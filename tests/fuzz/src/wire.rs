@@ -3,11 +3,11 @@
 use crate::{Target, VECTORS};
 use consensus_base::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::negotiation::{Attempt, Digest, Message, StatementBatch, open_frame, seal_frames};
+use consensus_registry::Command;
 use consensus_registry::command::JoinRequest;
 use consensus_registry::governance::{Action, Attestation, Change, Rules};
 use consensus_registry::pair::{NodeId, Record, Request};
 use consensus_registry::witness::PairChange;
-use consensus_registry::{Command, internal};
 use cpi::ids::{ContentDigest, Epoch, Fence, MemberId, StableKey, TaskId};
 use ed25519_dalek::SigningKey;
 use std::sync::LazyLock;
@@ -40,8 +40,8 @@ fn encoded() -> Vec<Vec<u8>> {
     seeds.extend(seal_frames(MemberId(7), &messages, |body| body));
 
     let change = PairChange::Record(Request::Set(Record::first(NodeId(1), 2, NodeId(3))));
-    seeds.push(internal::Command::ChangePair(Box::new(change)).to_bytes());
-    seeds.extend(governance_actions().map(|action| internal::Command::Govern(Box::new(action)).to_bytes()));
+    seeds.push(Command::ChangePair(Box::new(change)).to_bytes());
+    seeds.extend(governance_actions().map(|action| Command::Govern(Box::new(action)).to_bytes()));
     seeds
 }
 
@@ -67,8 +67,8 @@ fn governance_actions() -> [Action; 6] {
 
 /// A decoded value round-trips through its encoding.
 fn codec(input: &[u8]) -> bool {
-    let command = internal::Command::from_bytes(input)
-        .map(|command| assert_eq!(internal::Command::from_bytes(&command.to_bytes()).ok(), Some(command)));
+    let command = Command::from_bytes(input)
+        .map(|command| assert_eq!(Command::from_bytes(&command.to_bytes()).ok(), Some(command)));
     let request = JoinRequest::from_bytes(input)
         .map(|request| assert_eq!(JoinRequest::from_bytes(&request.to_bytes()).ok(), Some(request)));
     let digest = Digest::from_bytes(input).map(|digest| assert!(Digest::from_bytes(&digest.to_bytes()).is_ok()));

@@ -3,7 +3,7 @@
 //! It adds up elapsed time and never reads a clock, so a wrong one cannot shorten a notice period. Time counts only
 //! while this node is in contact with the registry's leader: a node that is cut off cannot tell who is away.
 
-use super::{Action, Attestation, ELECTORATE_FROM, Elector};
+use super::{Action, Attestation, Elector};
 use crate::{RegistryReader, Standing};
 use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,7 @@ impl Attendance {
         self.measure(me, contact, &electors);
 
         let own = electors.iter().find(|elector| elector.member == me)?;
-        if !contact.has_quorum || registry.summary()?.ring_version < ELECTORATE_FROM {
+        if !contact.has_quorum {
             return None;
         }
         if own.dormant_since.is_some() || !own.absent_by.is_empty() {

@@ -1,10 +1,10 @@
 //! Who votes, and the proposals that the registry itself keeps. Ring version 8.
 //!
 //! The [`Electorate`] is the active members, less those that are *dormant* or on *probation*. Every threshold is
-//! counted among them. The [`Rules`] extend the released policy, which cannot gain fields.
+//! counted among them. The [`Rules`] extend the policy, which cannot gain fields.
 //!
 //! Votes on a member's status, on the policy and on a recovery are [gossiped](crate::membership), because they must
-//! work without a quorum and with older nodes. Everything else that members vote on needs the quorum anyway, and may
+//! work without a quorum. Everything else that members vote on needs the quorum anyway, and may
 //! be larger than a gossiped vote, so it is a [`Ballot`] in the registry. A ballot also holds the votes against a
 //! gossiped proposal or a join.
 //!

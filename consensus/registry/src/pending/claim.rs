@@ -1,7 +1,6 @@
 //! A statement's claims on identifiers, and their validation: first stateless, then against the registry.
 
-use crate::command::{LEFT_BEHIND_FROM, REGISTRATIONS_MAX, StatementError};
-use crate::internal::{Command, Statement};
+use crate::command::{Command, LEFT_BEHIND_FROM, REGISTRATIONS_MAX, Statement, StatementError};
 use crate::{
     ChangeOutcome, IdentifierChange, IdentifierState, ItemOutcome, NewerRegistration, Refusal, RegistryReader,
     Response, Settled, Standing,

@@ -13,15 +13,14 @@
 //! The owner resends the same bytes to the leader until there is an outcome. The leader submits the statement itself
 //! only as a fallback. The sequence number deduplicates the two submissions.
 
-pub(super) mod claim;
+mod claim;
 mod repair;
 mod statement;
 mod table;
 #[cfg(test)]
 mod tests;
 
-pub use super::compat::{claims_of, refused_claims};
-pub use claim::{Change, Claim, ClaimRefused};
+pub use claim::{Change, Claim, ClaimRefused, refused_claims};
 pub use repair::{REPAIR_BYTES_MAX, RepairRequest, RepairResponse};
 pub use statement::{RepairItem, StatementId};
 pub use table::{Kept, PendingAction, PendingLimits, PendingTable, PendingView, Taken};

@@ -4,7 +4,7 @@
 use super::claim;
 use super::claim::{Change, Claim, ClaimRefused, Signed};
 use super::statement::{RepairItem, StatementId};
-use crate::internal::Statement;
+use crate::command::Statement;
 use crate::{RegistryReader, Standing};
 use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::{MemberId, StableKey};
@@ -168,7 +168,7 @@ impl PendingTable {
 
     /// Adds a verified statement, unless it can no longer be committed. `age_ms` is how long it has been pending
     /// elsewhere.
-    pub fn add(
+    pub fn offer(
         &mut self,
         now: Now,
         statement: Statement,
@@ -200,10 +200,10 @@ impl PendingTable {
     }
 
     /// Restores a statement from disk, or deletes it if it can no longer be committed.
-    pub fn add_stored(&mut self, now: Now, statement: Statement, since: Timestamp, registry: &RegistryReader) {
+    pub fn restore(&mut self, now: Now, statement: Statement, since: Timestamp, registry: &RegistryReader) {
         let id = StatementId::of(&statement.digest);
         let age_ms = now.wall.0.saturating_sub(since.0);
-        if self.add(now, statement, age_ms, registry) != Ok(Taken::New) {
+        if self.offer(now, statement, age_ms, registry) != Ok(Taken::New) {
             self.actions.push_back(PendingAction::Drop { id });
         }
     }

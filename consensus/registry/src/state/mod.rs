@@ -11,9 +11,8 @@ mod recovery;
 mod releases;
 mod rotation;
 
-use super::command::GOVERNANCE_FROM;
+use super::command::{Command, Entry, EntryBody, GOVERNANCE_FROM, Statement};
 use super::genesis::{FOUNDER_RAFT_ID, Genesis};
-use super::internal::{Command, Entry, EntryBody, Statement};
 use super::kv::{KvRead, KvWrite};
 use super::member::{KeySpan, MemberRecord, Standing};
 use super::response::{Refusal, Response};
@@ -69,7 +68,7 @@ impl RegistryState {
     }
 
     /// Applies the entry at log `index` to `kv`, and updates `summary`, which the caller has loaded from there.
-    pub fn apply_entry(kv: &mut dyn KvWrite, summary: &mut Option<Summary>, index: u64, entry: &Entry) -> Response {
+    pub fn apply(kv: &mut dyn KvWrite, summary: &mut Option<Summary>, index: u64, entry: &Entry) -> Response {
         let mut changes = HashingKv { kv: &mut *kv, hash: Sha256::new() };
         let (response, digest) = match &entry.body {
             EntryBody::Genesis(genesis) => {

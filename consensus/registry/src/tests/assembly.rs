@@ -53,7 +53,7 @@ impl World {
 
     pub(super) fn govern(&mut self, member: u8, action: Action) -> Response {
         self.sequence += 1;
-        let body = internal::Command::Govern(Box::new(action)).to_bytes();
+        let body = Command::Govern(Box::new(action)).to_bytes();
         let envelope =
             Envelope::seal(StatementKind::RegistryCommand, self.federation, &key(member), self.sequence, body);
         self.submit(envelope.to_bytes())

@@ -86,6 +86,23 @@ fn a_late_vote_against_does_not_lapse_with_the_first() {
 }
 
 #[test]
+fn raising_the_ring_version_from_6_changes_no_threshold() {
+    let mut world = World::assembly_at(command::GOVERNANCE_FROM, 5);
+    let thresholds = |world: &World| {
+        let reader = world.reader();
+        let electorate = reader.electorate().unwrap();
+        (electorate.size(), electorate.need(), electorate.admission_need(), reader.policy(), reader.rules())
+    };
+    let before = thresholds(&world);
+
+    for version in command::GOVERNANCE_FROM + 1..=command::RING_VERSION_MAX {
+        let founder = world.founder.clone();
+        assert_eq!(world.command(&founder, &Command::RaiseRingVersion { version }), Response::RingVersion { version });
+        assert_eq!(thresholds(&world), before, "ring version {version}");
+    }
+}
+
+#[test]
 fn ring_version_7_refuses_governance_and_stores_none_of_its_rows() {
     let mut world = World::assembly_at(ELECTORATE_FROM - 1, 3);
     let refusal = "field command: expected one that the ring version supports";

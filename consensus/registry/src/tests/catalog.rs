@@ -101,7 +101,8 @@ impl Fixture {
             let envelope = Envelope::seal(kind, *federation, founder, *sequence, command.to_bytes());
             let statement = Statement::open(envelope.to_bytes(), federation).unwrap();
             let entry = Entry { stamp: Timestamp(2000), body: EntryBody::Statement(Box::new(statement)) };
-            RegistryState::apply(&mut overlay, *index, &entry);
+            let mut summary = RegistryState::summary(&overlay);
+            RegistryState::apply(&mut overlay, &mut summary, *index, &entry);
         }
         let changes = overlay.into_changes();
         for (key, value) in changes.clone() {

@@ -68,13 +68,13 @@ fn random_actions(rng: &mut ChaCha8Rng) -> [Action; 6] {
 fn every_action_round_trips_and_a_truncated_one_has_an_unknown_format() {
     for seed in 0..64 {
         for action in random_actions(&mut ChaCha8Rng::seed_from_u64(seed)) {
-            let command = internal::Command::Govern(Box::new(action));
+            let command = Command::Govern(Box::new(action));
             let bytes = command.to_bytes();
             assert_eq!(command.ring_version(), ELECTORATE_FROM);
-            assert_eq!(internal::Command::from_bytes(&bytes).unwrap(), command, "seed {seed}");
+            assert_eq!(Command::from_bytes(&bytes).unwrap(), command, "seed {seed}");
 
             // Earlier releases report the same error for a whole one, and halt.
-            let truncated = internal::Command::from_bytes(&bytes[..bytes.len() - 1]);
+            let truncated = Command::from_bytes(&bytes[..bytes.len() - 1]);
             assert!(matches!(truncated, Err(CodecError::Version { .. })), "seed {seed}");
         }
     }
@@ -98,7 +98,7 @@ fn golden_commands() -> Vec<String> {
         Action::Return,
     ];
 
-    let line = |action| format!("command {}", HEXLOWER.encode(&internal::Command::Govern(Box::new(action)).to_bytes()));
+    let line = |action| format!("command {}", HEXLOWER.encode(&Command::Govern(Box::new(action)).to_bytes()));
     actions.map(line).into()
 }
 

@@ -13,8 +13,7 @@
 use bytes::Bytes;
 use consensus_raft::RegistryHandle;
 use consensus_registry::command::{GOVERNANCE_FROM, NewKey};
-use consensus_registry::internal::Command;
-use consensus_registry::{MemberRecord, Standing};
+use consensus_registry::{Command, MemberRecord, Standing};
 use cpi::ids::MemberId;
 use data_encoding::HEXLOWER;
 use ed25519_dalek::Signer as _;

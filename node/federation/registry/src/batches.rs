@@ -7,8 +7,7 @@
 use crate::interface::{Outcome, RegistryError};
 use consensus_raft::Gather;
 use consensus_registry::command::REGISTRATIONS_MAX;
-use consensus_registry::internal::Command;
-use consensus_registry::{IdentifierChange, Response};
+use consensus_registry::{Command, IdentifierChange, Response};
 use std::future::Future;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};

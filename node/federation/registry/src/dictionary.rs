@@ -23,8 +23,7 @@ pub(crate) use fields::load_release;
 use crate::interface::{Outcome, Registry, RegistryError};
 use arc_swap::ArcSwap;
 use consensus_registry::command::RELEASE_CHUNK_BYTES_MAX;
-use consensus_registry::internal::Command;
-use consensus_registry::{Refusal, RegistryReader, Response};
+use consensus_registry::{Command, Refusal, RegistryReader, Response};
 use cpi::dictionary::{Dictionary, LoadDictionaryError};
 use cpi::ids::ContentDigest;
 use node_api::identifiers::ReleaseView;
@@ -131,11 +130,11 @@ impl DictionaryService {
         for (chunk, bytes) in chunks.iter().enumerate() {
             let chunk = u32::try_from(chunk).unwrap_or(u32::MAX);
             let command = Command::PublishRelease { release, chunk, bytes: bytes.to_vec() };
-            committed(registry.submit_command(command).await?)?;
+            committed(registry.submit(command).await?)?;
         }
         let sha256 = ContentDigest::of(document).0;
         let chunks = u32::try_from(chunks.len()).unwrap_or(u32::MAX);
-        committed(registry.submit_command(Command::ActivateRelease { release, chunks, sha256 }).await?)?;
+        committed(registry.submit(Command::ActivateRelease { release, chunks, sha256 }).await?)?;
         self.follow(&registry.reader())?;
         Ok(ReleaseView {
             release,

@@ -5,7 +5,7 @@
 use crate::refused::RefusedClaim;
 use async_trait::async_trait;
 use consensus_registry::pending::PendingView;
-use consensus_registry::{Command, RegistryReader, Response, internal};
+use consensus_registry::{Command, RegistryReader, Response};
 use cpi::ids::{MemberId, StableKey};
 use node_api::identifiers::{FreshnessView, RegistryStatusView};
 use std::path::PathBuf;
@@ -62,13 +62,6 @@ pub trait Registry: Send + Sync {
     async fn catch_up(&self) -> Result<(), RegistryError>;
     /// Signs a command as this node and sends it to the leader.
     async fn submit(&self, command: Command) -> Result<Outcome, RegistryError>;
-    /// Like [`Self::submit`], for every command that the product has.
-    async fn submit_command(&self, command: internal::Command) -> Result<Outcome, RegistryError> {
-        match command.into_released() {
-            Some(command) => self.submit(command).await,
-            None => Err(RegistryError::Failed("this registry does not support the command".to_owned())),
-        }
-    }
     /// All members' pending claims that this node knows of.
     fn pending(&self) -> Vec<PendingView>;
     /// The pending claims on one identifier.

@@ -5,9 +5,8 @@ use crate::interface::{Outcome, Registry, RegistryError};
 use consensus_raft::{RegistryHandle, Role};
 use consensus_registry::command::GOVERNANCE_FROM;
 use consensus_registry::governance::{Action, ELECTORATE_FROM};
-use consensus_registry::internal::Command;
 use consensus_registry::propose_error::ProposeError;
-use consensus_registry::{RegistryReader, Response};
+use consensus_registry::{Command, RegistryReader, Response};
 use node_api::problem::{ApiError, Code};
 use node_identity::Signer;
 use std::sync::Arc;
@@ -62,7 +61,7 @@ pub async fn raise(handle: RegistryHandle, registry: Arc<dyn Registry>, stop: Ca
         if handle.ring_version_of_all().await.is_none_or(|all| all < required) {
             continue;
         }
-        match registry.submit_command(Command::RaiseRingVersion { version }).await {
+        match registry.submit(Command::RaiseRingVersion { version }).await {
             Ok(Outcome::Committed { response, .. }) if response.refusal().is_none() => {
                 tracing::info!(version, "raised the ring version; all members support it");
                 pause = Duration::ZERO;

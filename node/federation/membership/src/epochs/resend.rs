@@ -2,8 +2,7 @@
 
 use crate::recovery::{is_resent, replaced, set_resent};
 use consensus_registry::command::{COMMAND_BYTES_MAX, REGISTRATIONS_MAX};
-use consensus_registry::internal::Command;
-use consensus_registry::{IdentifierState, NewerRegistration, Registration, RegistryReader, SearchQuery};
+use consensus_registry::{Command, IdentifierState, NewerRegistration, Registration, RegistryReader, SearchQuery};
 use consensus_store::{StateDb, StoreError};
 use cpi::dictionary::Dictionary;
 use cpi::identifier::Relayed;
@@ -54,7 +53,7 @@ async fn send_missing(folder: &Path, registry: &Arc<dyn Registry>) -> Result<(),
     let (mut sent, mut refused) = (0_usize, 0_usize);
     for command in commands {
         // A command that is waiting for a quorum is persisted and retried automatically.
-        if let Outcome::Committed { response, .. } = registry.submit_command(command).await? {
+        if let Outcome::Committed { response, .. } = registry.submit(command).await? {
             for refusal in response.refusals() {
                 tracing::warn!(%refusal, "the recovered registry refused a resubmitted identifier");
                 refused += 1;

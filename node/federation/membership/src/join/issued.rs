@@ -7,9 +7,8 @@
 use super::AdmissionRegistry;
 use super::invitation::Token;
 use consensus_base::time::Timestamp;
-use consensus_registry::Refusal;
 use consensus_registry::command::GOVERNANCE_FROM;
-use consensus_registry::internal::Command;
+use consensus_registry::{Command, Refusal};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{MemberId, RegionName};
 use data_encoding::HEXLOWER;

@@ -43,7 +43,8 @@ impl OneReplica {
         let mut state = self.kv.lock().expect("no panic");
         state.1 += 1;
         let index = state.1;
-        RegistryState::apply(&mut state.0, index, &Entry { stamp: Timestamp(NOW + index), body })
+        let mut summary = RegistryState::summary(&state.0);
+        RegistryState::apply(&mut state.0, &mut summary, index, &Entry { stamp: Timestamp(NOW + index), body })
     }
 }
 

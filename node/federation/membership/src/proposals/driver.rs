@@ -4,13 +4,12 @@ use consensus_base::envelope::{Federation, StatementKind};
 use consensus_base::shared::Shared;
 use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_raft::{RegistryHandle, Role};
-use consensus_registry::internal::Command;
 use consensus_registry::membership::{
     OpenProposal, VoteAction, VoteId, VoteRefused, VoteTable, VoteTaken, now_for_votes,
 };
 use consensus_registry::motion::VOTE_LIFETIME_MS;
 use consensus_registry::propose_error::ProposeError;
-use consensus_registry::{Proposal, Response, SignedVote, Standing, Tally, Vote};
+use consensus_registry::{Command, Proposal, Response, SignedVote, Standing, Tally, Vote};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, MemberId};
 use node_identity::{Signer, SignerError};

@@ -12,7 +12,7 @@ pub use install::{COPY, MOVED};
 pub use serve::WitnessHandler;
 
 use consensus_raft::RegistryHandle;
-use consensus_registry::internal::Command;
+use consensus_registry::Command;
 use consensus_registry::witness::PAIRS_FROM;
 use node_registry::interface::Registry;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ async fn raise(handle: &RegistryHandle, registry: &dyn Registry) -> bool {
     if handle.ring_version_of_all().await.is_none_or(|all| all < PAIRS_FROM) {
         return false;
     }
-    if let Err(error) = registry.submit_command(Command::RaiseRingVersion { version: PAIRS_FROM }).await {
+    if let Err(error) = registry.submit(Command::RaiseRingVersion { version: PAIRS_FROM }).await {
         tracing::debug!(%error, "failed to raise the ring version; will retry");
     }
     handle.reader().summary().is_some_and(|summary| summary.ring_version >= PAIRS_FROM)

@@ -16,10 +16,9 @@ use async_trait::async_trait;
 use consensus_base::envelope::{ENVELOPE_BYTES_MAX, Envelope};
 use consensus_base::shared::Shared;
 use consensus_raft::{Freshness, RegistryHandle, Role};
-use consensus_registry::internal::Command;
 use consensus_registry::pending::PendingView;
 use consensus_registry::propose_error::ProposeError;
-use consensus_registry::{IdentifierChange, RegistryReader, StatisticsDimension};
+use consensus_registry::{Command, IdentifierChange, RegistryReader, StatisticsDimension};
 use consensus_store::Records;
 use cpi::ids::{MemberId, StableKey};
 use node_api::identifiers::{FreshnessView, RegistryStatusView};
@@ -233,11 +232,7 @@ impl Registry for LiveRegistry {
         self.0.handle.linearizable(CATCH_UP).await.map_err(|_| RegistryError::NoQuorum)
     }
 
-    async fn submit(&self, command: consensus_registry::Command) -> Result<Outcome, RegistryError> {
-        self.submit_command(command.into()).await
-    }
-
-    async fn submit_command(&self, command: Command) -> Result<Outcome, RegistryError> {
+    async fn submit(&self, command: Command) -> Result<Outcome, RegistryError> {
         match IdentifierChange::try_from(command) {
             Ok(change) => self.0.batches.submit(change).await,
             Err(command) => self.commit(*command).await,

@@ -4,9 +4,9 @@
 use super::{LiveRegistry, wall};
 use crate::interface::RegistryError;
 use consensus_base::envelope::Envelope;
-use consensus_registry::internal::{Statement, refused_claims};
+use consensus_registry::pending::refused_claims;
 use consensus_registry::propose_error::ProposeError;
-use consensus_registry::{Refusal, Response, Settled, Standing};
+use consensus_registry::{Refusal, Response, Settled, Standing, Statement};
 use consensus_store::RecordBatch;
 use node_storage::{Table, tables};
 use node_telemetry::background::Ticks;

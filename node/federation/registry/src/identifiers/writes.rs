@@ -5,9 +5,8 @@ use super::render::pending_view;
 use super::{IdentifierService, record};
 use crate::interface::{Outcome, RegistryError};
 use consensus_registry::command::{COMMAND_BYTES_MAX, REGISTRATIONS_MAX};
-use consensus_registry::internal::Command;
 use consensus_registry::pending::{Change, PendingView};
-use consensus_registry::{IdentifierState, ItemOutcome, NewerRegistration, Refusal, Registration, Response};
+use consensus_registry::{Command, IdentifierState, ItemOutcome, NewerRegistration, Refusal, Registration, Response};
 use cpi::identifier::{Cpi, CpiError, CpiErrorKind, NewerCpi, Relayed};
 use cpi::ids::StableKey;
 use node_api::identifiers::{IdentifierView, RegistrationAck};
@@ -35,7 +34,7 @@ impl IdentifierService {
             (Ok(Relayed::Newer(newer)), Some(key)) => {
                 let command = Command::RegisterNewer(vec![NewerRegistration { key, text: newer.as_str().to_owned() }]);
                 self.check_ring_version(&command)?;
-                match self.registry.submit_command(command).await? {
+                match self.registry.submit(command).await? {
                     Outcome::Pending => Ok(self.pending(key, newer.as_str(), Change::Register, 0)),
                     Outcome::Committed { response, .. } => match response.refusals().next() {
                         Some(refusal) => Err(refusal.clone().into()),
@@ -99,7 +98,7 @@ impl IdentifierService {
         let mut answers: Vec<Result<T, IdentifierError>> = if right().next().is_none() {
             Vec::new()
         } else {
-            match self.registry.submit_command(command).await? {
+            match self.registry.submit(command).await? {
                 Outcome::Pending => right().map(|cpi| Ok(pending(cpi))).collect(),
                 Outcome::Committed { response: Response::Registered(outcomes), .. } => {
                     let answer = |(outcome, cpi): (ItemOutcome, &Cpi)| match outcome {
@@ -179,7 +178,7 @@ impl IdentifierService {
             Command::Retire { successor, .. } => IdentifierState::Retired { successor: *successor },
             _ => IdentifierState::Registered,
         };
-        match self.registry.submit_command(command).await? {
+        match self.registry.submit(command).await? {
             Outcome::Pending => Ok(self.pending(key, text, change, expected_revision)),
             Outcome::Committed { response: Response::Refused(refusal), .. } => {
                 // If this member already made the same change, the retry is not a conflict (RFC 9110, 13.1.1).

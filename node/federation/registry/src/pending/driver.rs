@@ -5,7 +5,7 @@ use consensus_base::envelope::Envelope;
 use consensus_base::shared::Shared;
 use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_raft::{RegistryHandle, Role};
-use consensus_registry::internal::Statement;
+use consensus_registry::Statement;
 use consensus_registry::pending::{
     ClaimRefused, PendingAction, PendingLimits, PendingTable, PendingView, RepairItem, StatementId, Taken,
 };
@@ -85,7 +85,7 @@ impl PendingDriver {
         let mut invalid = RecordBatch::default();
         for (key, (since, envelope)) in rows {
             match Statement::open(envelope, &federation) {
-                Ok(statement) => driver.table().add_stored(now, statement, since, &registry),
+                Ok(statement) => driver.table().restore(now, statement, since, &registry),
                 Err(_) => STATEMENTS.delete(&mut invalid, &key),
             }
         }
@@ -146,7 +146,7 @@ impl PendingDriver {
     pub fn show(&self, envelope: &[u8]) -> bool {
         let opened = Statement::open(envelope.to_vec(), &self.registry().federation());
         let Ok(statement) = opened else { return false };
-        let new = self.table().add(self.now(), statement, 0, &self.registry().reader());
+        let new = self.table().offer(self.now(), statement, 0, &self.registry().reader());
         self.0.wake.notify_one();
         new == Ok(Taken::New)
     }
@@ -186,7 +186,7 @@ impl PendingDriver {
         {
             return Err(ClaimRefused::Author { signer: signer.member, author });
         }
-        self.table().add(self.now(), statement, age_ms, &registry)
+        self.table().offer(self.now(), statement, age_ms, &registry)
     }
 
     /// Counts a refusal, and logs a warning unless timing can explain it.

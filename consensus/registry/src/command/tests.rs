@@ -1,10 +1,8 @@
-//! Seeded round trips of every command against the released encoding.
+//! Seeded round trips of every command through its signed bytes.
 
-use super::{Command, Statement};
-use crate::command::{Admission, Command as Released, MemberUpdate, NewKey, NewerRegistration, Registration};
+use super::{Admission, Command, IdentifierChange, MemberUpdate, NewKey, NewerRegistration, Registration, Statement};
 use crate::pair::{NodeId, Record, Request};
 use crate::witness::{PAIRS_FROM, PairChange};
-use crate::{IdentifierChange, compat};
 use consensus_base::codec;
 use consensus_base::codec::CodecError;
 use consensus_base::envelope::{Envelope, Federation};
@@ -15,7 +13,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 const SEEDS: u64 = 64;
-/// Format version 2 and an empty `UpdateMember`, as release 0.3.0 writes them.
+/// Format version 2 and an empty `UpdateMember`.
 const EMPTY_UPDATE: [u8; 6] = [2, 1, 0, 0, 0, 0];
 
 fn bytes(rng: &mut ChaCha8Rng) -> Vec<u8> {
@@ -30,7 +28,8 @@ fn new_key(rng: &mut ChaCha8Rng) -> NewKey {
     NewKey { key: rng.random(), proof: bytes(rng) }
 }
 
-fn released_commands(rng: &mut ChaCha8Rng) -> Vec<Released> {
+/// One command of each derived variant, in the order of their indexes.
+fn derived_commands(rng: &mut ChaCha8Rng) -> Vec<Command> {
     let key = StableKey(rng.random());
     let admission = Admission {
         invitation_nonce: rng.random(),
@@ -50,22 +49,21 @@ fn released_commands(rng: &mut ChaCha8Rng) -> Vec<Released> {
     };
 
     vec![
-        Released::Admit(Box::new(admission)),
-        Released::UpdateMember(update),
-        Released::from_bytes(&EMPTY_UPDATE).unwrap(),
-        Released::Decide { votes: vec![bytes(rng), bytes(rng)] },
-        Released::Register { items: vec![Registration { text: text(rng) }], release: rng.random() },
-        Released::Revise { key, expected_revision: rng.random(), text: text(rng), release: rng.random() },
-        Released::Retire { key, expected_revision: rng.random(), successor: Some(StableKey(rng.random())) },
-        Released::PublishRelease { release: rng.random(), chunk: rng.random(), bytes: bytes(rng) },
-        Released::ActivateRelease { release: rng.random(), chunks: rng.random(), sha256: rng.random() },
-        Released::RaiseRingVersion { version: rng.random() },
-        Released::RenewRaftId { lost: rng.random() },
-        Released::Batch(vec![IdentifierChange::Retire { key, expected_revision: rng.random(), successor: None }]),
-        Released::RegisterNewer(vec![NewerRegistration { key, text: text(rng) }]),
-        Released::RevokeInvitation { nonce: rng.random() },
-        Released::AddKeys { expected_revision: rng.random(), transport_key: new_key(rng), signing_key: new_key(rng) },
-        Released::RetireKeys { transport_key: rng.random() },
+        Command::Admit(Box::new(admission)),
+        Command::UpdateMember(update),
+        Command::Decide { votes: vec![bytes(rng), bytes(rng)] },
+        Command::Register { items: vec![Registration { text: text(rng) }], release: rng.random() },
+        Command::Revise { key, expected_revision: rng.random(), text: text(rng), release: rng.random() },
+        Command::Retire { key, expected_revision: rng.random(), successor: Some(StableKey(rng.random())) },
+        Command::PublishRelease { release: rng.random(), chunk: rng.random(), bytes: bytes(rng) },
+        Command::ActivateRelease { release: rng.random(), chunks: rng.random(), sha256: rng.random() },
+        Command::RaiseRingVersion { version: rng.random() },
+        Command::RenewRaftId { lost: rng.random() },
+        Command::Batch(vec![IdentifierChange::Retire { key, expected_revision: rng.random(), successor: None }]),
+        Command::RegisterNewer(vec![NewerRegistration { key, text: text(rng) }]),
+        Command::RevokeInvitation { nonce: rng.random() },
+        Command::AddKeys { expected_revision: rng.random(), transport_key: new_key(rng), signing_key: new_key(rng) },
+        Command::RetireKeys { transport_key: rng.random() },
     ]
 }
 
@@ -87,21 +85,30 @@ fn pair_changes(rng: &mut ChaCha8Rng) -> [PairChange; 3] {
 }
 
 #[test]
-fn released_commands_keep_their_bytes_and_fields() {
+fn derived_commands_keep_their_version_and_variant_index() {
     for seed in 0..SEEDS {
-        for released in released_commands(&mut ChaCha8Rng::seed_from_u64(seed)) {
-            let body = codec::encode(2, &released).unwrap();
-            let command = Command::from_bytes(&body).unwrap();
-
-            // A round trip alone would miss two fields that both conversions swap.
-            assert_eq!(format!("{command:?}"), format!("{released:?}"), "seed {seed}");
-            assert_eq!(command.to_bytes(), body, "seed {seed}");
+        for (index, command) in (0_u8..).zip(derived_commands(&mut ChaCha8Rng::seed_from_u64(seed))) {
+            let body = command.to_bytes();
+            assert_eq!(body[..2], [2, index], "seed {seed}");
+            assert_eq!(Command::from_bytes(&body).unwrap(), command, "seed {seed}");
         }
     }
 }
 
 #[test]
-fn a_pair_change_keeps_its_bytes_and_its_released_form() {
+fn the_carrier_alone_is_an_update_of_a_member() {
+    assert!(matches!(Command::from_bytes(&EMPTY_UPDATE), Ok(Command::UpdateMember(_))));
+}
+
+#[test]
+fn a_command_with_its_own_format_has_no_variant_index() {
+    for change in pair_changes(&mut ChaCha8Rng::seed_from_u64(0)) {
+        assert!(Command::from_bytes(&codec::encode(2, &(15_u32, change)).unwrap()).is_err());
+    }
+}
+
+#[test]
+fn a_pair_change_keeps_its_bytes() {
     let federation = Federation { id: [1; 32], epoch: 0 };
     let key = SigningKey::from_bytes(&[2; 32]);
 
@@ -111,13 +118,9 @@ fn a_pair_change_keeps_its_bytes_and_its_released_form() {
             let body = [EMPTY_UPDATE.to_vec(), codec::encode(1, &change).unwrap()].concat();
             assert_eq!(Envelope::from_bytes(&envelope).unwrap().body, body, "seed {seed}");
 
-            let statement = Statement::open(envelope.clone(), &federation).unwrap();
-            assert_eq!(statement.command, Command::ChangePair(Box::new(change.clone())), "seed {seed}");
-
-            let released = compat::Statement::open(envelope, &federation).unwrap();
-            assert_eq!(released.command.to_bytes(), EMPTY_UPDATE);
-            assert_eq!(released.ring_version(), PAIRS_FROM);
-            assert_eq!(PairChange::of(&released), Some(change), "seed {seed}");
+            let statement = Statement::open(envelope, &federation).unwrap();
+            assert_eq!(statement.command, Command::ChangePair(Box::new(change)), "seed {seed}");
+            assert_eq!(statement.command.ring_version(), PAIRS_FROM);
         }
     }
 }

@@ -1,15 +1,23 @@
-//! Registry commands and the log entries that carry them. Format version 2; released encodings must not change.
+//! Registry commands and the log entries that carry them. Commands are signed and entries are replayed, so their
+//! encodings must not change.
+//!
+//! A new command needs a variant at the end of [`Command`], a ring version, and an encoding in `encoding.rs`.
 
-use super::genesis::Genesis;
+mod encoding;
+mod entry;
+#[cfg(test)]
+mod tests;
+
+use crate::governance::{Action, ELECTORATE_FROM};
+use crate::witness::{PAIRS_FROM, PairChange};
 use consensus_base::codec;
 use consensus_base::codec::CodecError;
-use consensus_base::envelope::{Federation, OpenError};
-use consensus_base::time::Timestamp;
+use consensus_base::envelope::Federation;
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::RegionPlace;
 use serde::{Deserialize, Serialize};
 
-pub use super::compat::{Command, Entry, EntryBody, Statement};
+pub use entry::{Entry, EntryBody, Statement, StatementError, genesis_entry, statement_entry};
 
 /// The newest ring version that this release supports. Behaviour that older releases lack is gated on a higher ring
 /// version, which is raised once every replica supports it.
@@ -23,10 +31,14 @@ pub use super::compat::{Command, Entry, EntryBody, Statement};
 /// - 5: the number of keys that a member has at one time is limited.
 /// - 6: granting an enterprise code needs the vote of a member that holds it; the policy can require a majority;
 ///   invitations can be revoked; members vote on each other's location; keys are added and retired in separate steps.
-/// - 7: the registry is the [witness](super::witness) for regions that have a standby node.
+/// - 7: the registry is the [witness](crate::witness) for regions that have a standby node.
 /// - 8: members can be dormant or on probation, and can vote against a proposal; admission can have its own threshold;
 ///   members can name and exclude Raft's voters; a change to an entry of the dictionary needs a vote.
-pub const RING_VERSION_MAX: u32 = 8;
+/// - 9: every counted member runs release 0.6 or later. It adds no command and changes no rule.
+pub const RING_VERSION_MAX: u32 = 9;
+/// The ring version that a node's features assume. Each node raises the registry to it without asking the other members.
+/// Lower versions remain only so that a log replays to the same state.
+pub const RING_VERSION_BASELINE: u32 = 8;
 /// The first ring version in which identifiers of expelled members can be taken over.
 pub(crate) const LEFT_BEHIND_FROM: u32 = 3;
 /// The first ring version that accepts votes for [`super::Proposal::Enterprises`].
@@ -38,13 +50,164 @@ pub(crate) const KEYS_BOUND_FROM: u32 = 5;
 /// The first ring version with the rules and commands that [`RING_VERSION_MAX`] lists for version 6.
 pub const GOVERNANCE_FROM: u32 = 6;
 /// Format version of commands and entries.
-pub(super) const VERSION: u8 = 2;
+const VERSION: u8 = 2;
 /// The largest command, in bytes, so that one entry never stops replication.
 pub const COMMAND_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of identifiers in one command.
 pub const REGISTRATIONS_MAX: usize = 500;
 /// Maximum size of one chunk of a dictionary release, in bytes.
 pub const RELEASE_CHUNK_BYTES_MAX: usize = 192 << 10;
+
+/// A command to the registry state machine.
+///
+/// Sign and decode it with [`Command::to_bytes`] and [`Command::from_bytes`]. The derived encoding is only a part of that
+/// format, and depends on the order of the variants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// Admits a member.
+    Admit(Box<Admission>),
+    /// Changes the issuer's own record.
+    UpdateMember(MemberUpdate),
+    /// Applies a proposal that has enough votes, such as a change of a member's status or of the policy. Any member
+    /// that has the votes may submit it.
+    Decide {
+        /// Envelopes of [`consensus_base::envelope::StatementKind::Vote`] on one proposal, 1 to [`crate::motion::VOTES_MAX`].
+        votes: Vec<Vec<u8>>,
+    },
+    /// Registers identifiers. Each is accepted or refused independently.
+    Register {
+        /// At most [`REGISTRATIONS_MAX`].
+        items: Vec<Registration>,
+        /// The dictionary release that they were checked against.
+        release: u32,
+    },
+    /// Creates a new revision of an identifier, with the same key and different attributes.
+    Revise {
+        /// The identifier to revise.
+        key: StableKey,
+        /// The revision that is replaced.
+        expected_revision: u64,
+        /// The new text.
+        text: String,
+        /// The dictionary release that it was checked against.
+        release: u32,
+    },
+    /// Retires an identifier.
+    Retire {
+        /// The identifier to retire.
+        key: StableKey,
+        /// The identifier's current revision.
+        expected_revision: u64,
+        /// The identifier that replaces it, if any.
+        successor: Option<StableKey>,
+    },
+    /// Stores one chunk of a dictionary release.
+    PublishRelease {
+        /// The release number.
+        release: u32,
+        /// The chunk index, from 0.
+        chunk: u32,
+        /// The chunk's content.
+        bytes: Vec<u8>,
+    },
+    /// Activates a release whose chunks are all stored.
+    ActivateRelease {
+        /// The release number: the active one plus 1.
+        release: u32,
+        /// Number of chunks.
+        chunks: u32,
+        /// SHA-256 of the concatenated chunks.
+        sha256: [u8; 32],
+    },
+    /// Enables behaviour that every replica supports.
+    RaiseRingVersion {
+        /// The current ring version plus 1.
+        version: u32,
+    },
+    /// Assigns a new Raft id to a member that lost its log. If the member already has another id, returns that.
+    RenewRaftId {
+        /// The Raft id whose log was lost.
+        lost: u64,
+    },
+    /// Several identifier changes under one signature, each accepted or refused independently. At most
+    /// [`REGISTRATIONS_MAX`] identifiers in total.
+    Batch(Vec<IdentifierChange>),
+    /// Registers up to [`REGISTRATIONS_MAX`] identifiers that the members cannot decode, each independently. Requires
+    /// ring version 2.
+    RegisterNewer(Vec<NewerRegistration>),
+    /// Revokes an invitation that the signer issued. Requires ring version [`GOVERNANCE_FROM`].
+    RevokeInvitation {
+        /// The invitation's nonce.
+        nonce: [u8; 16],
+    },
+    /// Starts a key rotation: adds keys to the signer's record. The current keys stay first and do not expire, so the
+    /// member may switch at any later time. Requires ring version [`GOVERNANCE_FROM`].
+    AddKeys {
+        /// The member's revision that this replaces.
+        expected_revision: u64,
+        /// The additional transport key.
+        transport_key: NewKey,
+        /// The additional signing key.
+        signing_key: NewKey,
+    },
+    /// Ends a key rotation: removes all of the member's keys at once, except the one that signs this command and
+    /// `transport_key`. Requires ring version [`GOVERNANCE_FROM`].
+    RetireKeys {
+        /// The transport key that remains.
+        transport_key: [u8; 32],
+    },
+    /// Changes the signer's pair of nodes, as when its standby takes over. Requires ring version [`PAIRS_FROM`].
+    #[serde(skip)]
+    ChangePair(Box<PairChange>),
+    /// Proposes, votes or attests. Requires ring version [`ELECTORATE_FROM`].
+    #[serde(skip)]
+    Govern(Box<Action>),
+}
+
+impl Command {
+    /// The ring version that the command requires. Replicas that do not support it halt at the entry.
+    pub fn ring_version(&self) -> u32 {
+        match self {
+            Self::Decide { votes } => votes.first().map_or(1, |vote| crate::motion::ring_version_of(vote)),
+            Self::RegisterNewer(_) => 2,
+            Self::RevokeInvitation { .. } | Self::AddKeys { .. } | Self::RetireKeys { .. } => GOVERNANCE_FROM,
+            Self::ChangePair(_) => PAIRS_FROM,
+            Self::Govern(_) => ELECTORATE_FROM,
+            _ => 1,
+        }
+    }
+}
+
+impl TryFrom<Command> for IdentifierChange {
+    type Error = Box<Command>;
+
+    fn try_from(command: Command) -> Result<Self, Box<Command>> {
+        match command {
+            Command::Register { items, release } => Ok(Self::Register { items, release }),
+            Command::Revise { key, expected_revision, text, release } => {
+                Ok(Self::Revise { key, expected_revision, text, release })
+            }
+            Command::Retire { key, expected_revision, successor } => {
+                Ok(Self::Retire { key, expected_revision, successor })
+            }
+            other => Err(Box::new(other)),
+        }
+    }
+}
+
+impl From<IdentifierChange> for Command {
+    fn from(change: IdentifierChange) -> Self {
+        match change {
+            IdentifierChange::Register { items, release } => Self::Register { items, release },
+            IdentifierChange::Revise { key, expected_revision, text, release } => {
+                Self::Revise { key, expected_revision, text, release }
+            }
+            IdentifierChange::Retire { key, expected_revision, successor } => {
+                Self::Retire { key, expected_revision, successor }
+            }
+        }
+    }
+}
 
 /// Admits a new member. Signed by an active member; `approvals` come from others if the policy requires more than one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,64 +363,4 @@ impl IdentifierChange {
     pub fn items(&self) -> usize {
         if let Self::Register { items, .. } = self { items.len() } else { 1 }
     }
-}
-
-/// Why bytes are not a valid statement.
-#[derive(Debug, thiserror::Error)]
-pub enum StatementError {
-    /// The envelope is invalid.
-    #[error(transparent)]
-    Open(#[from] OpenError),
-    /// The body is not a command.
-    #[error("the signed body is not a registry command")]
-    Command(#[source] CodecError),
-    /// The bytes are not a log entry that this release can decode.
-    #[error("the bytes are not a log entry that this release knows")]
-    Entry(#[source] CodecError),
-    /// The command enables a ring version that this release does not support.
-    #[error(
-        "ring version {asked} is newer than {known}, the latest that this release supports: install a newer release"
-    )]
-    RingVersion {
-        /// The requested ring version.
-        asked: u32,
-        /// The newest ring version that this release supports.
-        known: u32,
-    },
-}
-
-impl StatementError {
-    /// Whether every release refuses this entry in the same way. If not, a replica must halt to avoid diverging.
-    pub fn is_a_refusal(&self) -> bool {
-        match self {
-            Self::Open(_) => true,
-            Self::RingVersion { .. } => false,
-            Self::Command(error) | Self::Entry(error) => {
-                matches!(error, CodecError::TooLarge { .. } | CodecError::Empty | CodecError::Trailing { .. })
-            }
-        }
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) enum StoredEntry {
-    Genesis {
-        stamp: Timestamp,
-        genesis: Box<Genesis>,
-    },
-    Statement {
-        stamp: Timestamp,
-        #[serde(with = "codec::bytes")]
-        envelope: Vec<u8>,
-    },
-}
-
-/// Bytes of the log entry for a genesis.
-pub fn genesis_entry(stamp: Timestamp, genesis: &Genesis) -> Vec<u8> {
-    codec::encode(VERSION, &StoredEntry::Genesis { stamp, genesis: Box::new(genesis.clone()) }).expect("plain fields")
-}
-
-/// Bytes of the log entry for a signed command.
-pub fn statement_entry(stamp: Timestamp, envelope: &[u8]) -> Vec<u8> {
-    codec::encode(VERSION, &StoredEntry::Statement { stamp, envelope: envelope.to_vec() }).expect("plain fields")
 }

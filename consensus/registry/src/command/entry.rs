@@ -1,11 +1,12 @@
 //! Verified commands, and the log entries that carry them.
 
-use super::Command;
+use super::{COMMAND_BYTES_MAX, Command, RING_VERSION_MAX, VERSION};
 use crate::Genesis;
-use crate::command::{COMMAND_BYTES_MAX, RING_VERSION_MAX, StatementError, StoredEntry, VERSION};
 use consensus_base::codec;
-use consensus_base::envelope::{Envelope, Federation, StatementKind};
+use consensus_base::codec::CodecError;
+use consensus_base::envelope::{Envelope, Federation, OpenError, StatementKind};
 use consensus_base::time::Timestamp;
+use serde::{Deserialize, Serialize};
 
 /// A command with a verified signature. Drivers create these; state machines never see unverified commands.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,4 +81,64 @@ impl Entry {
             }
         })
     }
+}
+
+/// Why bytes are not a valid statement.
+#[derive(Debug, thiserror::Error)]
+pub enum StatementError {
+    /// The envelope is invalid.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// The body is not a command.
+    #[error("the signed body is not a registry command")]
+    Command(#[source] CodecError),
+    /// The bytes are not a log entry that this release can decode.
+    #[error("the bytes are not a log entry that this release knows")]
+    Entry(#[source] CodecError),
+    /// The command enables a ring version that this release does not support.
+    #[error(
+        "ring version {asked} is newer than {known}, the latest that this release supports: install a newer release"
+    )]
+    RingVersion {
+        /// The requested ring version.
+        asked: u32,
+        /// The newest ring version that this release supports.
+        known: u32,
+    },
+}
+
+impl StatementError {
+    /// Whether every release refuses this entry in the same way. If not, a replica must halt to avoid diverging.
+    pub fn is_a_refusal(&self) -> bool {
+        match self {
+            Self::Open(_) => true,
+            Self::RingVersion { .. } => false,
+            Self::Command(error) | Self::Entry(error) => {
+                matches!(error, CodecError::TooLarge { .. } | CodecError::Empty | CodecError::Trailing { .. })
+            }
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+enum StoredEntry {
+    Genesis {
+        stamp: Timestamp,
+        genesis: Box<Genesis>,
+    },
+    Statement {
+        stamp: Timestamp,
+        #[serde(with = "codec::bytes")]
+        envelope: Vec<u8>,
+    },
+}
+
+/// Bytes of the log entry for a genesis.
+pub fn genesis_entry(stamp: Timestamp, genesis: &Genesis) -> Vec<u8> {
+    codec::encode(VERSION, &StoredEntry::Genesis { stamp, genesis: Box::new(genesis.clone()) }).expect("plain fields")
+}
+
+/// Bytes of the log entry for a signed command.
+pub fn statement_entry(stamp: Timestamp, envelope: &[u8]) -> Vec<u8> {
+    codec::encode(VERSION, &StoredEntry::Statement { stamp, envelope: envelope.to_vec() }).expect("plain fields")
 }
