@@ -314,7 +314,7 @@ mix-overcharge: build ## shows that the mix finds a task that is charged more th
 
 upgrade-test: build ## a rolling upgrade from the last release under load (OLD_COMMIT=151be17, or OLD=path/to/causeway)
 	old=$$($(if $(OLD),realpath -e -- "$(OLD)",scripts/old-release.sh $(OLD_COMMIT))) \
-		&& CAUSEWAY_OLD=$$old $(CARGO) test --workspace --test e2e -- --ignored --nocapture upgrade:: billing::
+		&& CAUSEWAY_OLD=$$old $(CARGO) test --workspace --test e2e -- --ignored --nocapture upgrade::
 
 .PHONY: record-release
 record-release: setup ## record COMMIT as a release, and begin the next version (docs/internals/releases.md)
@@ -326,9 +326,9 @@ test-host: ## the packages on a host with systemd, in a QEMU guest (needs root; 
 	@$(if $(DEB)$(PROGRAMS),,$(MAKE) setup &&) CARGO="$(CARGO)" OLD_COMMIT=$(OLD_COMMIT) tests/packages/host/run.sh
 
 .PHONY: idle-traffic
-idle-traffic: build ## measure the idle traffic of 30 regions (POOLS=20 each; OLD=path/to/causeway runs one of them; needs root)
+idle-traffic: build ## measure the idle traffic of 30 regions (POOLS=20 each; needs root)
 	$(CARGO) test --workspace --test e2e --no-run
-	CAUSEWAY_OLD=$(abspath $(OLD)) unshare --net sh -c 'ip link set lo up && exec "$$@"' sh \
+	unshare --net sh -c 'ip link set lo up && exec "$$@"' sh \
 		env $(CARGO) test --workspace --test e2e -- --ignored --nocapture catalogue::idle_traffic
 
 schemathesis: build ## call every route with generated requests and a viewer's token (needs Python's venv)

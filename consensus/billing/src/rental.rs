@@ -163,7 +163,7 @@ impl<S: Store> Billing<S> {
                 && let Some(purchase) = book.purchase_mut(run)
             {
                 purchase.ending = Some(Ending { at, wall_ms: None, is_lost: false });
-                // This bounds only the estimate, because a provider of release 0.3.0 charges until the deletion arrives.
+                // This bounds only the estimate, not what the provider may charge.
                 purchase.max_runtime_ms =
                     period.stopped_at.map_or(0, |stop| stop.0.saturating_sub(period.began_at.0).max(1));
             }

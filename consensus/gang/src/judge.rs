@@ -44,7 +44,7 @@ pub enum EndCause {
 pub struct Verdict {
     /// What happened.
     pub cause: EndCause,
-    /// The same for users and for older peers. Its code decides who pays.
+    /// The same for users. Its code decides who pays.
     pub reason: Reason,
     /// The rank at which it began, if that is known.
     pub rank: Option<u32>,

@@ -161,7 +161,7 @@ async fn paths_have_variables_and_the_results_of_a_stopped_array_are_gathered(ri
     for (name, expected) in [("all", "ab"), ("each.1", "b"), ("each.3", ""), ("sweep.1", "b")] {
         let done = get(&client, name).await;
         assert_eq!(output(&client, &done, &text(&done["artifacts"][0]["path"])).await.unwrap(), expected.as_bytes());
-        // Regions of earlier releases would refuse these.
+        // The origin handles these itself, so no other region gets them.
         let sent = get(&client, &format!("{name}/document")).await;
         assert!(["after_any", "max_failures", "element_inputs"].iter().all(|field| sent["document"][field].is_null()));
     }

@@ -1,12 +1,10 @@
 //! Billing with real nodes: buyer and provider hold the same signed amounts, whatever is restarted.
 
-use crate::compatibility::upgrade::{is_first_release, old_program};
 use consensus_store::{RecordBatch, Records};
 use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, contains, ended, has, items, shell_task, submit, timers,
+    Ring, RingOptions, WAIT_TIMEOUT, causeway, command, contains, ended, has, items, shell_task, submit, timers,
 };
 use node_cli::Client;
-use node_lab::process::NodeProcess;
 use node_storage::tables::BILLING_STATE;
 use serde_json::{Value, json};
 use std::process::{Command, Output};
@@ -311,30 +309,4 @@ async fn runs_stay_unconfirmed(ring: &Ring) {
 async fn runs_with_a_region_without_billing_are_unconfirmed() {
     let each = vec![String::new(), "[billing]\nenabled = false".to_owned()];
     runs_stay_unconfirmed(&Ring::start(RingOptions { nodes: 2, each, ..RingOptions::default() }).await.unwrap()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of an earlier release: run `make upgrade-test`"]
-async fn runs_with_an_earlier_release_are_confirmed_once_both_sides_have_billing() {
-    let mut ring =
-        Ring::start(RingOptions { nodes: 2, program: old_program(), ..RingOptions::default() }).await.unwrap();
-    for at in 0..2 {
-        let node = &mut ring.nodes[at];
-        node.stop().await.unwrap();
-        *node = NodeProcess::new(&binary("causeway").unwrap(), &node.region, &node.data_dir, &node.config);
-        node.start().unwrap();
-        ring.ready(at).await.unwrap();
-        if at == 0 && is_first_release() {
-            runs_stay_unconfirmed(&ring).await;
-        } else if at == 0 {
-            for (buyer, seller) in [(0, 1), (1, 0)] {
-                let task = start(&ring.client(buyer).unwrap(), "mixed", "sleep 0.3", &format!("r{seller}")).await;
-                let sold = receipt(&ring, seller, &task, "confirmed").await["amount_micro"].as_u64().unwrap();
-                assert!(sold > 0);
-                assert_eq!(receipt(&ring, buyer, &task, "confirmed").await["amount_micro"], sold);
-            }
-        }
-    }
-    // The upgraded buyer checks the waiting receipt against the task that the old release stored.
-    ring.wait_for(0, "/v1/receipts?side=provider", has("/items/0/state", "confirmed")).await;
 }

@@ -60,25 +60,17 @@ fn loopback_bytes() -> u64 {
 }
 
 /// Counts every packet between the nodes with its headers, which bounds the gossip from above. The first region has 1,000
-/// pools, and each other has `POOLS`. With `CAUSEWAY_OLD`, the last runs that program and has one pool.
+/// pools, and each other has `POOLS`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "starts 30 nodes and needs a network namespace of its own: make idle-traffic"]
 async fn idle_traffic_of_thirty_regions_is_within_20_kb_a_second() {
     let each = std::env::var("POOLS").map_or(20, |pools| pools.parse().unwrap());
-    let old = std::env::var_os("CAUSEWAY_OLD").filter(|path| !path.is_empty());
-    let nodes = 30 - usize::from(old.is_some());
+    let nodes = 30;
     let pools = (0..nodes).map(|at| Some(configured_pools(at, if at == 0 { 1_000 } else { each }))).collect();
     let options = RingOptions { nodes, backend: "fake", pools, ..RingOptions::default() };
-    let mut ring = Ring::start(options.clone()).await.unwrap();
-    if let Some(old) = old {
-        let at = ring.add_node(&options).unwrap();
-        let new = &ring.nodes[at];
-        ring.nodes[at] =
-            node_lab::process::NodeProcess::new(std::path::Path::new(&old), "r29", &new.data_dir, &new.config);
-        ring.join(at, 0).await.unwrap();
-    }
+    let ring = Ring::start(options).await.unwrap();
     for at in 0..nodes {
-        ring.wait_for(at, "/v1/pools", has("/total", 1_000 + (nodes - 1) * each + 30 - nodes)).await;
+        ring.wait_for(at, "/v1/pools", has("/total", 1_000 + (nodes - 1) * each)).await;
     }
     tokio::time::sleep(Duration::from_secs(10)).await;
     let (before, began) = (loopback_bytes(), Instant::now());

@@ -29,18 +29,10 @@ pub(super) fn write_random(path: &Path, bytes: u64) -> std::io::Result<File> {
     }
 }
 
-/// Raises the ring version to that of a federation which `causeway setup` founds. The programs of 0.4.0 keep theirs.
+/// Raises the ring version to that of a federation which `causeway setup` founds.
 pub(super) async fn raise_ring_version(cli: &Shell) -> anyhow::Result<()> {
-    if binary_version()?.starts_with("0.4.") {
-        return Ok(());
-    }
     let raised = || async { cli.json(&["member", "policy", "--notice-period", "14d"]).await.is_ok() };
     until(WAIT_TIMEOUT, raised).await
-}
-
-fn binary_version() -> anyhow::Result<String> {
-    let printed = String::from_utf8(Command::new(binary("causeway")?).arg("--version").output()?.stdout)?;
-    Ok(printed.split(' ').nth(1).context("no version")?.to_owned())
 }
 
 async fn two_regions() -> anyhow::Result<Ring> {

@@ -349,7 +349,6 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
     }
     bookings::check(findings, &client).await;
 
-    // A node before 0.5.0 does not judge its clock.
     let verdict = client.get_as::<ClockView>("/v1/clock", Vec::new()).await.ok();
     let doubt = verdict.filter(|verdict| verdict.state.is_doubted());
     if let Some(doubt) = &doubt {
@@ -364,7 +363,6 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
         check_membership(findings, &members.items);
         governance::check(findings, &client, &members.items).await;
 
-        // A node before 0.5.0 has no paths.
         let views = crate::member::reachability::fetch(&client, true).await.unwrap_or_default();
         paths::check(findings, &members.items, views.first());
         losses::check(findings, &client, &members.items, &views).await;

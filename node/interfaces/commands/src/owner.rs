@@ -1,7 +1,7 @@
 //! What a name stands for if it is not a job's: a service, a workspace or a machine.
 //!
 //! `ps`, `cost`, `logs` and `cancel` take any of these names. A task of the same name comes first, unless it is the
-//! workspace's own run. Everything here is built from lists that nodes of release 0.4.0 serve too.
+//! workspace's own run.
 
 pub(crate) mod cancel_all;
 pub(crate) mod named;

@@ -144,7 +144,7 @@ fn show(pool: &ElasticPool, context: &Context) -> Result<(), CliError> {
 
 /// For the tables of `pool list` and `pool inventory`: one line about each of these pools that is elastic.
 pub(crate) async fn mention(pools: &[&str], client: &Client, context: &Context) {
-    // The user may lack the permission, and an older node the route.
+    // The user may lack the permission.
     let Ok(page) = client.list_as::<ElasticPool>("/v1/elastic-pools", Vec::new(), true).await else { return };
     for pool in page.items.iter().filter(|pool| pools.contains(&pool.pool.as_str())) {
         let (name, count, max) = (&pool.pool, pool.machines.len(), pool.max);

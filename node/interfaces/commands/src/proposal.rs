@@ -6,7 +6,6 @@ use crate::output::{Column, Format, Kind, Output, age, column, items, print, tex
 use crate::{Client, Context, ListArgs, Reply, confirm};
 use clap::{Subcommand, ValueEnum};
 use node_api::members::CodeHoldersView;
-use node_api::problem::Code;
 use node_api::proposals::{ProposalKind, ProposalState, ProposalView, VoteChoice, VoteRequest};
 use serde_json::{Value, json};
 
@@ -76,7 +75,7 @@ pub async fn run(command: ProposalCommand, context: &Context) -> Result<Exit, Cl
 
     match command {
         ProposalCommand::List { list } => {
-            let mut page = client.list("/v1/proposals", list.query(), list.all).await.map_err(explain_old_node)?;
+            let mut page = client.list("/v1/proposals", list.query(), list.all).await?;
             if output.is_table() {
                 page["items"] = items(&page).iter().map(|proposal| row(proposal, output.now)).collect();
             }
@@ -108,20 +107,10 @@ pub async fn run(command: ProposalCommand, context: &Context) -> Result<Exit, Cl
 }
 
 async fn fetch(client: &Client, id: &str) -> Result<Reply<ProposalView>, CliError> {
-    client.get_as(&format!("/v1/proposals/{}", encode(id)), Vec::new()).await.map_err(explain_old_node)
+    client.get_as(&format!("/v1/proposals/{}", encode(id)), Vec::new()).await
 }
 
-/// Explains why a node lacks a route that every node since 0.5.0 has.
-pub(crate) fn explain_old_node(mut error: CliError) -> CliError {
-    if let CliError::Problem(problem) = &mut error
-        && problem.code == Code::NoRoute.text()
-    {
-        problem.hint = "This needs a node of release 0.5.0 or later; `causeway version` shows the node's.".to_owned();
-    }
-    error
-}
-
-/// The open proposals; none if the node is older than 0.5.0 or does not respond.
+/// The open proposals; none if they cannot be read.
 pub(crate) async fn open(client: &Client) -> Vec<ProposalView> {
     let page = client.list_as::<ProposalView>("/v1/proposals", Vec::new(), true).await;
     page.map(|page| page.items.clone()).unwrap_or_default()

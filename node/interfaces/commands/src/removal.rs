@@ -187,7 +187,6 @@ impl Removal {
             return Ok(());
         }
 
-        // This also fails at an older node, which would ignore `cascade`.
         if self.has("cascade") {
             let dependants = self.dependants(client, kind, &target).await?;
             if !items(&dependants).is_empty() {

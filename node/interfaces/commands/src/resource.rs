@@ -56,8 +56,7 @@ pub enum ResourceCommand {
     },
     /// Lists the existing machines of operations, with the state, size and addresses that their platforms report now.
     #[command(
-        after_help = "Lost and deleted machines are left out. A node before release 0.5.0 shows each machine as its \
-        last operation saw it. The node keeps the newest 10,000 finished operations.\n\n\
+        after_help = "Lost and deleted machines are left out. The node keeps the newest 10,000 finished operations.\n\n\
         `causeway machine list` shows all your machines, in every region, with their names and prices."
     )]
     Machines,

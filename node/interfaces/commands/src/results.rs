@@ -169,9 +169,6 @@ pub(crate) fn report_purge(output: &Output, view: &PurgeView) {
     for region in &view.unreachable {
         output.warn_always(&format!("{region} does not respond; it purges its copy when it is back"));
     }
-    for region in &view.too_old {
-        output.warn_always(&format!("the release of {region} is too old to purge: it deletes its copy, unconfirmed"));
-    }
 }
 
 /// The state of a store in one line.

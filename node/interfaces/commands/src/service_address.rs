@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 const CONNECTION_OPTIONS: [&str; 7] =
     ["--context", "--addr", "--region", "--data-dir", "--api-key-file", "--ca-file", "--project"];
 
-/// A node of release 0.3.0 states no path.
 fn url_of(client: &Client, service: &ServiceView) -> Option<String> {
     let path = if service.spec.model.is_some() { "/openai/v1" } else { service.path.as_str() };
     service.url.clone().or_else(|| (!path.is_empty()).then(|| format!("{}{path}", client.base())))

@@ -76,13 +76,11 @@ impl CatchUp {
 
         let shared = &this;
         let fetch = |member| async move {
-            while shared
-                .fetch_tasks(member, false)
-                .await
-                .inspect_err(|error| shared.note_failure(member, error))
-                .is_err()
-                && began.elapsed() < START_WAIT.0
-            {
+            while let Err(error) = shared.fetch_tasks(member, false).await {
+                shared.note_failure(member, &error);
+                if began.elapsed() >= START_WAIT.0 {
+                    break;
+                }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         };

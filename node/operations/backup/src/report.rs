@@ -96,7 +96,7 @@ pub(crate) enum RestoreState {
     Billing,
     /// Everything has arrived.
     Recovered,
-    /// Its release cannot return anything.
+    /// Only in a stored report of an earlier release: the member could not return anything.
     Unsupported,
     /// It was connected, but kept failing.
     Failed,

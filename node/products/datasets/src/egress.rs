@@ -169,8 +169,7 @@ impl Datasets {
     pub(crate) fn accept_egress(&self, copy: &mut StoredCopy, grant: &Grant) -> bool {
         let Some(period) = &mut copy.egress else { return false };
 
-        // A home of release 0.4.0 buys the first quote, and does not name it.
-        let is_bought = grant.reader != self.me && grant.egress.unwrap_or(1) == period.number;
+        let is_bought = grant.reader != self.me && grant.egress == Some(period.number);
         if !is_bought || period.sent_bytes.is_some() {
             return false;
         }

@@ -78,7 +78,7 @@ pub(crate) struct Access {
 pub(crate) struct Grant {
     pub id: TaskId,
     pub reader: MemberId,
-    /// The number of the quote for egress that the home has just bought, or 0. Release 0.4.0 leaves it out.
+    /// The number of the quote for egress that the home has just bought, or 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub egress: Option<u32>,
 }

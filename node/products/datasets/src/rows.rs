@@ -214,7 +214,7 @@ pub(crate) enum RemovalState {
     Ordered,
     /// The stored copy is gone, and a cache may still have the folder.
     Deleted,
-    /// The region's release has deleted the copy, and cannot confirm more.
+    /// Stored only by earlier releases: the region has deleted the copy, and could not purge it then.
     Unconfirmed,
 }
 

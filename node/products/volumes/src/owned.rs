@@ -476,8 +476,8 @@ impl Volumes {
         Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})"))
     }
 
-    /// Asks for the period that an unanswered creation or growth may have begun. A host of release 0.3.0 reports no
-    /// ended periods, and billing never countersigns a period that it does not know.
+    /// Asks for the period that an unanswered creation or growth may have begun. The host forgets it with the
+    /// volume, and billing never countersigns a period that it does not know.
     async fn learn_missed_period(&self, owned: &mut Owned, order: &Order, asked_at: Timestamp) {
         let size_bytes = owned.status.size_bytes;
         let is_unconfirmed = owned.status.state == VolumeState::Creating || owned.wanted_bytes > size_bytes;

@@ -55,7 +55,7 @@ impl RunPeers {
         if to == self.mesh.me() || self.mesh.is_connected(to) { TIMEOUT } else { DIAL_TIMEOUT }
     }
 
-    /// Sends a request. `None` if there is no valid response, which includes a member of an older release.
+    /// Sends a request. `None` if there is no valid response.
     pub(crate) async fn call<T: Serialize + DeserializeOwned, Q, R>(
         &self,
         to: MemberId,

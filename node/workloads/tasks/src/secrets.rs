@@ -143,14 +143,7 @@ impl SecretDelivery {
     }
 
     async fn request(&self, lease: &RunLease) -> Result<RunSecrets, Reason> {
-        let [as_submitted, without_run_terms] = document_digests::to_present(&lease.document);
-        match self.request_for(lease, as_submitted).await {
-            Err(reason) if reason.code == ReasonCode::SecretMissing => self.request_for(lease, without_run_terms).await,
-            result => result,
-        }
-    }
-
-    async fn request_for(&self, lease: &RunLease, document: ContentDigest) -> Result<RunSecrets, Reason> {
+        let document = document_digests::to_present(&lease.document);
         let key = self.key.verifying_key().to_bytes();
         let request = Request::Secrets { run: lease.key, document, key };
         // The lease's origin is the custodian that placed the task, which need not be the one with the secrets.

@@ -135,7 +135,7 @@ class _Ranges:
 
 
 def upload(connection: Connection, name: str, file: ChunkedFile) -> bool:
-    """Returns False if the node's release takes no chunks."""
+    """Returns False if the file must be uploaded whole."""
     offsets, outage = list(accumulate(file.sizes, initial=0)), Outage()
     while True:
         try:

@@ -108,7 +108,7 @@ class ProjectFiles:
 
         metadata = ""
         for file in sorted(_existing(folder, (*METADATA, ".python-version"))):
-            # A node of release 0.4.0 gives the build no code, and would try to install a lone setup.py.
+            # A setup file that is sent with the code reaches the build from there.
             if not is_whole and not (file in code and file.name.startswith("setup.")):
                 self.sent.add(file)
             metadata += _text(file)

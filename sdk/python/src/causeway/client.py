@@ -443,7 +443,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             if task.reason and task.reason.code in ("disk_full", "stalled")
             else []
         )
-        # An older node has neither route, and the caller may lack the permission.
+        # The caller may lack the permission.
         with suppress(ApiError):
             found += [f"run {report.run}: {text}" for report in self.reports(task) for text in report.warnings]
         with suppress(ApiError):

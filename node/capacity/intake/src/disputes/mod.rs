@@ -1,8 +1,8 @@
 //! Disputes of identifiers.
 //!
-//! The registry of release 0.1.0 has no such state, so a dispute is not a registry write. Each node stores the disputes
-//! that it raised, and `notices` sends them to its peers. `chips` raises and clears those about this region's chips
-//! and servers, which `shortfall` compares with their declaration.
+//! A dispute is not a registry write. Each node stores the disputes that it raised, and `notices` sends them to its peers.
+//! `chips` raises and clears those about this region's chips and servers, which `shortfall` compares with their
+//! declaration.
 
 mod chips;
 mod notices;

@@ -1,5 +1,5 @@
 //! The supply notice: a node's open disputes and the facts about its pools, sent whole to each peer when they change or
-//! the peer connects. It is soft state, which a receiver keeps in memory. Nodes of release 0.1.0 refuse it.
+//! the peer connects. It is soft state, which a receiver keeps in memory.
 
 use super::{Claim, Claims, Disputes, one_line};
 use cpi::ids::MemberId;

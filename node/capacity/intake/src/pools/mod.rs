@@ -21,7 +21,6 @@ pub(crate) use review::Submission;
 use crate::Intake;
 use crate::service::{check_revision, conflict};
 use crate::state::{State, today};
-use consensus_core::negotiation::Digest;
 use cpi::resource::PoolSpec;
 use node_api::access::Permission;
 use node_api::collection::SubmissionView;
@@ -212,22 +211,5 @@ impl Intake {
             self.parts.plugins.forget_market(&self.parts.negotiation, name).await?;
         }
         Ok(self.with_values(view(&state, &state.pools[name])))
-    }
-
-    /// A note if older peers' capacity digest is too small for all of this region's server classes.
-    async fn digest_note(&self) -> Option<String> {
-        let own = self.parts.negotiation.inspect(|machine| {
-            let has_older_peer = machine.directory().iter().any(|(_, region)| region.lacks_catalogue());
-            has_older_peer.then(|| machine.digest(u64::MAX, u64::MAX))
-        });
-        let mut digest = own.await.ok()??;
-        let open = |digest: &Digest| -> usize {
-            digest.pools.iter().filter(|pool| !pool.cordoned).map(|pool| pool.classes.len()).sum()
-        };
-        let all = open(&digest);
-        digest.fit();
-        let seen = open(&digest);
-        (seen < all)
-            .then(|| format!("regions of releases before 0.3.0 see only {seen} of this region's {all} server classes"))
     }
 }

@@ -193,7 +193,6 @@ impl Intake {
             let note = |plugin| format!("plugin {plugin} has not reported yet; what it discovers will take precedence");
             notes.extend(silent.iter().map(note));
         }
-        notes.extend(self.digest_note().await);
         Ok(notes)
     }
 }

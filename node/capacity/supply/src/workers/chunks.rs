@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 #[async_trait]
 impl ChunkBackend for Workers {
-    /// With one worker of an earlier release, all ranks use archives.
+    /// If one worker cannot move chunks, all ranks use archives.
     async fn moves_chunks(&self, key: RunKey) -> bool {
         let names = self.names_of(key).await.unwrap_or_default();
         for name in &names {

@@ -188,7 +188,6 @@ mod tests {
             "private_exceptions": ["pypi.site:443", "[fd00::1]:443"],
         });
 
-        // A node of 0.4.0 sends an empty table.
         assert_eq!(merged("", json!({})), json!([false, false, []]));
         assert_eq!(merged("", of_node.clone()), json!([true, true, ["pypi.site:443"]]));
 

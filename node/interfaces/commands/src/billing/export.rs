@@ -71,19 +71,14 @@ pub(super) async fn export(client: &Client, format: ExportFormat) -> Result<(), 
     }
 }
 
-/// An older node sends no date, so that is the day in UTC.
-fn date(dated: &DatedLedgerEntry) -> &str {
-    if dated.date.is_empty() { dated.entry.effective_at.split('T').next().unwrap_or_default() } else { &dated.date }
-}
-
 fn csv_row(dated: &DatedLedgerEntry) -> anyhow::Result<String> {
-    let (entry, date) = (&dated.entry, date(dated).to_owned());
+    let DatedLedgerEntry { entry, date } = dated;
     // Another region chooses the currency.
     let currency = crate::spreadsheet::text(&entry.currency);
     let (number, amount) = (entry.number.to_string(), decimal(entry.amount_micro.into()));
     let LedgerEntryView { written_at, effective_at, source, debit, credit, .. } = entry;
     let mut writer = csv::WriterBuilder::new().buffer_capacity(256).from_writer(Vec::new());
-    writer.write_record([&number, written_at, effective_at, source, debit, credit, &amount, &currency, &date])?;
+    writer.write_record([&number, written_at, effective_at, source, debit, credit, &amount, &currency, date])?;
     Ok(String::from_utf8(writer.into_inner()?)?)
 }
 
@@ -97,7 +92,7 @@ fn journal_name(name: &str) -> String {
 }
 
 fn transaction(dated: &DatedLedgerEntry) -> String {
-    let (entry, date) = (&dated.entry, date(dated));
+    let DatedLedgerEntry { entry, date } = dated;
     let amount = format!("{} \"{}\"", decimal(entry.amount_micro.into()), journal_name(&entry.currency));
     let (debit, credit) = (journal_name(&entry.debit), journal_name(&entry.credit));
     format!(

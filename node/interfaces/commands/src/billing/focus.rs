@@ -122,7 +122,7 @@ fn hours(run: &ChargedRun) -> String {
     format!("{:.9}", run.billed_ms as f64 / 3.6e6)
 }
 
-/// Without `pricing`, as from an older node, a run's quantity is its time.
+/// Without `pricing`, a run's quantity is its time.
 fn unit(charge: &DetailedCharge, pricing: Option<Pricing>) -> String {
     let Some(pricing) = pricing else { return of_run(charge, |_| "Hours".to_owned()) };
     let name = match pricing.unit {

@@ -47,10 +47,8 @@ impl DeleteArgs {
         output.say(format!("deleted {what}"));
 
         if self.purge {
-            match serde_json::from_value(response) {
-                Ok(view) => crate::results::report_purge(output, &view),
-                Err(_) => output.warn_always("the node's release is too old to purge"),
-            }
+            let view = serde_json::from_value(response).map_err(anyhow::Error::new)?;
+            crate::results::report_purge(output, &view);
         }
         Ok(())
     }

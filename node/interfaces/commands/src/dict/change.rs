@@ -99,8 +99,7 @@ fn edit_of(table: String, code: String, patch: &Value) -> DictionaryEdit {
 pub(super) async fn submit(edit: DictionaryEdit, options: ChangeOptions, context: &Context) -> Result<Exit, CliError> {
     let output = &context.output;
     let request = DictionaryChangeRequest { changes: vec![edit], reason: options.reason, dry_run: options.dry_run };
-    let outcome = context.client()?.post("/v1/dictionary/changes", json!(request)).await;
-    let outcome = outcome.map_err(crate::proposal::explain_old_node)?;
+    let outcome = context.client()?.post("/v1/dictionary/changes", json!(request)).await?;
 
     let changes = [items(&outcome["applied"]), items(&outcome["proposed"])].concat();
     match output.format {

@@ -18,17 +18,14 @@ const USE_MAJORITY: &str = "causeway member policy --admission-approvals majorit
 const SET_NOTICE_PERIOD: &str = "causeway member policy --notice-period 14d";
 
 pub(super) async fn check(findings: &mut Findings, client: &Client, members: &[MemberView]) {
-    if let Ok(policy) = client.get_as::<PolicyView>("/v1/policy", Vec::new()).await {
-        match votes::governance(client).await {
-            Some(governance) => {
-                check_margin(findings, &governance, &policy);
-                check_own_probation(findings, &governance, members);
-                check_enforcement(findings, &governance);
-                check_rules(findings, &governance, &policy);
-                check_proposals(findings, &proposal::open(client).await);
-            }
-            None => check_approvals(findings, &policy, members),
-        }
+    if let Ok(policy) = client.get_as::<PolicyView>("/v1/policy", Vec::new()).await
+        && let Some(governance) = votes::governance(client).await
+    {
+        check_margin(findings, &governance, &policy);
+        check_own_probation(findings, &governance, members);
+        check_enforcement(findings, &governance);
+        check_rules(findings, &governance, &policy);
+        check_proposals(findings, &proposal::open(client).await);
     }
     check_location(findings, members);
 }
@@ -133,19 +130,6 @@ fn check_proposals(findings: &mut Findings, proposals: &[ProposalView]) {
     findings.add("proposals", None, facts, &advice);
 }
 
-/// The row `approvals` for a node before 0.5.0, which reports only its policy.
-fn check_approvals(findings: &mut Findings, policy: &PolicyView, members: &[MemberView]) {
-    let count = |state: &str| members.iter().filter(|member| member.state == state).count();
-    let (active, all) = (count("active"), count("active") + count("suspended"));
-    let needed = active.min(policy.admission_approvals as usize);
-    if all < 3 || needed > 1 {
-        let rule = if policy.majority { ", a majority" } else { "" };
-        return findings.add("approvals", Some(true), format!("{needed} of {active} active members{rule}"), "");
-    }
-    let advice = if active > 1 { USE_MAJORITY } else { "resume or expel the suspended members" };
-    findings.add("approvals", None, format!("one of the {all} members can admit, suspend and expel alone"), advice);
-}
-
 fn check_location(findings: &mut Findings, members: &[MemberView]) {
     for member in members {
         let Some(LocationView { city, country }) = &member.configured_location else { continue };
@@ -225,16 +209,12 @@ mod tests {
 
     #[test]
     fn one_member_that_can_govern_three_is_a_warning() {
-        for (approvals, states, verdict) in [
-            (1, &["active", "active", "expelled", "waiting"][..], "ok"),
-            (1, &["active", "active", "active"], "warn"),
-            (2, &["active", "active", "active"], "ok"),
-            (2, &["active", "suspended", "suspended"], "warn"),
-        ] {
-            let members: Vec<MemberView> = states.iter().map(|state| complete(json!({ "state": state }))).collect();
+        for (members, need, verdict) in [(2, 1, "ok"), (3, 1, "warn"), (3, 2, "ok")] {
+            let governance = GovernanceView { need, ..federation("sufficient", &vec![None; members]) };
+
             let mut findings = Findings(Vec::new());
-            check_approvals(&mut findings, &complete(json!({ "admission_approvals": approvals })), &members);
-            assert_eq!(findings.0[0].verdict, verdict, "{approvals} {states:?}");
+            check_margin(&mut findings, &governance, &complete(json!({})));
+            assert_eq!(findings.0[0].verdict, verdict, "{need} of {members}");
         }
     }
 }

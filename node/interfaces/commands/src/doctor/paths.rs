@@ -9,7 +9,7 @@ use node_api::paths::{NodePathsView, PeerPathsView};
 /// The most rows of one check. A federation may have dozens of members.
 const ROWS_MAX: usize = 4;
 
-/// `own` is this node's view, which a node before 0.5.0 lacks.
+/// `own` is this node's view, if it could be read.
 pub(super) fn check(findings: &mut Findings, members: &[MemberView], own: Option<&NodePathsView>) {
     check_relayed(findings, members, own);
 
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_node_and_one_on_loopback_report_only_relays() {
+    fn a_node_without_a_view_and_one_on_loopback_report_only_relays() {
         for rows in [rows("/ip4/203.0.113.7/tcp/7481", None), rows("/ip4/127.0.0.1/tcp/7481", Some(&view()))] {
             assert!(matches!(&rows[..], [row] if row.starts_with("relayed warn: far through hub")), "{rows:?}");
         }

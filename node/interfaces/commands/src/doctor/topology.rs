@@ -1,6 +1,6 @@
 //! The connections between the members, and which of them remain if a relay or a proxy is lost.
 //!
-//! The members' own views are the source. A node before 0.5.0 has none: its links are then known from the other end,
+//! The members' own views are the source. If a member's is missing, its links are known from the other end,
 //! or from the member list if they end here.
 
 use node_api::members::MemberView;

@@ -45,7 +45,7 @@ async fn look_up(client: &Client, task: &str, name: &str) -> Result<Option<Reply
     let machine = match client.get_as::<RentedMachine>(&machines::path(name), Vec::new()).await {
         Ok(machine) => machine,
         Err(error) if error.exit() == Exit::Unavailable => return Err(error),
-        // There is no such machine, the caller may not use machines, or the node is too old for them.
+        // There is no such machine, or the caller may not use machines.
         Err(_) => return Ok(None),
     };
 

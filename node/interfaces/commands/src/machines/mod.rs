@@ -280,7 +280,7 @@ fn dry_run_of(body: &impl serde::Serialize) -> Extra<'static> {
     Extra { query: vec![("dry_run", Some("true".to_owned()))], ..Extra::json(body) }
 }
 
-/// Every machine of a list. `None` if the node is too old to have the list, or the caller may not read it.
+/// Every machine of a list. `None` if it cannot be read, as without the permission.
 pub(crate) async fn list_if_available(
     client: &Client,
     path: &str,

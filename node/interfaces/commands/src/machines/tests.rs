@@ -119,7 +119,7 @@ async fn a_drain_waits_only_for_machines_that_are_not_stopped() {
     assert!(text.contains("RUNS") && !text.contains("OFF"), "{text}");
 
     drain(StatusCode::OK, vec![machine("OFF", "stopped"), machine("GONE", "lost")]).await.expect("none runs");
-    drain(StatusCode::NOT_FOUND, Vec::new()).await.expect("an older node");
+    drain(StatusCode::NOT_FOUND, Vec::new()).await.expect("no such list");
     drain(StatusCode::FORBIDDEN, Vec::new()).await.expect("no permission");
 }
 

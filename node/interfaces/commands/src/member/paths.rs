@@ -8,7 +8,6 @@ use crate::{Client, Context, Format, Output, Reply};
 use clap::Args;
 use node_api::members::MemberView;
 use node_api::paths::{PathDirection, PathTestView, PathTransport, PathView, PeerTestView, ReachabilityView};
-use node_api::problem::Code;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -48,7 +47,7 @@ pub(super) async fn run(arguments: TestArgs, context: &Context) -> Result<Exit, 
     let regions = select_regions(&client, arguments.member.as_deref()).await?;
     output.list_text(&Value::Null, COLUMNS, "path")?;
 
-    let check = client.post_as::<ReachabilityView>("/v1/paths/check", &EmptyBody {}).await.map_err(explain_old_node)?;
+    let check = client.post_as::<ReachabilityView>("/v1/paths/check", &EmptyBody {}).await?;
     if is_table {
         print(&reachability_text(&check))?;
     }
@@ -96,18 +95,6 @@ async fn select_regions(client: &Client, named: Option<&str>) -> Result<Vec<Stri
 
     let others = members.into_iter().filter(|member| member.connection != "self");
     Ok(others.map(|member| member.region.clone()).collect())
-}
-
-fn explain_old_node(error: CliError) -> CliError {
-    match &error {
-        CliError::Problem(problem) if problem.code == Code::NoRoute.text() => CliError::Failed {
-            message: "the node cannot test paths before release 0.5.0; upgrade it, or see its round trips and relays \
-                with `causeway member list -o wide`"
-                .to_owned(),
-            exit: Exit::Failed,
-        },
-        _ => error,
-    }
 }
 
 fn works(test: &PeerTestView) -> bool {

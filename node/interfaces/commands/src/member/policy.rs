@@ -177,8 +177,7 @@ pub(super) async fn run(
 
 /// Votes for a change of the rules, and returns those that apply now.
 async fn change_rules(context: &Context, client: &Client, change: &RulesChange) -> Result<RulesView, CliError> {
-    let outcome = client.call_as::<RulesOutcome>(Method::PATCH, "/v1/governance/rules", Extra::json(change)).await;
-    let outcome = outcome.map_err(proposal::explain_old_node)?;
+    let outcome = client.call_as::<RulesOutcome>(Method::PATCH, "/v1/governance/rules", Extra::json(change)).await?;
 
     if let Some(open) = &outcome.proposal {
         context.output.say(missing("change of the rules", open.have, open.need, &proposal::vote_command(open)));

@@ -111,7 +111,7 @@ pub async fn warn_if_unreachable(client: &Client, output: &Output) {
         return;
     }
 
-    // An older node has no paths. The other members are asked only if there is something to warn about.
+    // The other members are asked only if there is something to warn about.
     let own_view = fetch(client, false).await.unwrap_or_default();
     if obstacle(own, &own_view).is_none() {
         return;

@@ -1,6 +1,4 @@
 //! What the `member` verbs show of votes: whose votes count, how many are missing, and the command that casts one.
-//!
-//! A node before 0.5.0 has neither proposals nor rules, so whatever is read from them is optional here.
 
 use super::COLUMNS;
 use crate::output::{Column, Kind, Output, wide};
@@ -8,7 +6,7 @@ use crate::{Client, Reply, proposal};
 use node_api::proposals::{GovernanceView, ProposalKind, ProposalView, VotingState};
 use serde_json::{Value, json};
 
-/// Who votes; `None` if the node is older than 0.5.0 or does not respond.
+/// Who votes; `None` if that cannot be read.
 pub(crate) async fn governance(client: &Client) -> Option<Reply<GovernanceView>> {
     client.get_as("/v1/governance", Vec::new()).await.ok()
 }
@@ -72,7 +70,7 @@ fn changes_rules(proposal: &ProposalView) -> bool {
     proposal.changes.iter().any(|change| fields.iter().any(|field| change.field.starts_with(field)))
 }
 
-/// How other members vote for `subject`: by its id, or with `released`, which also works at nodes before 0.5.0.
+/// How other members vote for `subject`: by its id, or with the command `released`.
 pub(super) async fn command(client: &Client, subject: &Subject<'_>, released: &str) -> String {
     match subject.find(&proposal::open(client).await) {
         Some(open) => format!("{} (or: {released})", proposal::vote_command(open)),

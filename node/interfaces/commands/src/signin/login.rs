@@ -156,15 +156,9 @@ fn checked_address(target: &Target) -> Result<String, CliError> {
     Ok(format!("{}://{}", url.scheme(), rest.trim_end_matches('/')))
 }
 
-/// Checks the address, certificate and release before the user types a secret.
+/// Checks the address and the certificate before the user types a secret.
 async fn check_node(client: &Client) -> Result<(), CliError> {
-    match client.get("/v1/login-methods", Vec::new()).await {
-        Err(CliError::Problem(problem)) if problem.status == 401 => Err(CliError::Usage {
-            message: format!("the node at {} runs a release without logins", client.base()),
-            hint: Some("upgrade it, or pass its key with --api-key-file FILE".to_owned()),
-        }),
-        result => result.map(drop),
-    }
+    client.get("/v1/login-methods", Vec::new()).await.map(drop)
 }
 
 fn ask_user() -> Result<String, CliError> {

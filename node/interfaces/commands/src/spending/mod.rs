@@ -9,7 +9,7 @@ use node_api::spending::{CostEstimate, EstimateView, SpendKind, amount_in_words,
 use serde::Serialize;
 use serde_json::Value;
 
-/// Shows the estimate of a request that is about to be made. A failure, as at an older node, is left to that request.
+/// Shows the estimate of a request that is about to be made. A failure is left to that request.
 pub(crate) async fn announce(client: &Client, output: &Output, noun: &str, request: &impl Serialize) {
     announce_estimate(client, output, noun, request).await;
 }

@@ -50,7 +50,7 @@ pub(super) async fn report_state(client: &TaskClient<'_>, task: &TaskView) {
     if !is_restarting && !matches!(task.state.as_str(), "running" | "failed" | "cancelled") {
         return;
     }
-    // The node may be of an earlier release, or the user may lack the permission.
+    // The user may lack the permission.
     let path = client.path("/checkpoints");
     let Ok(list) = client.call(async |client| client.get_as::<TaskCheckpointList>(&path, Vec::new()).await).await
     else {

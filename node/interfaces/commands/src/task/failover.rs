@@ -223,7 +223,7 @@ impl<'a> TaskClient<'a> {
         }
         match timeout(PROBE_TIMEOUT, node.post(&self.path("/ticket"), json!({}))).await {
             Ok(Ok(ticket)) => self.keep(ticket),
-            // The node is not the origin, or its release has no tickets.
+            // The node is not the origin.
             Ok(Err(error)) if !is_unreachable(&error) => self.keep(Value::Null),
             _ => {}
         }
@@ -335,7 +335,7 @@ fn is_unreachable(error: &CliError) -> bool {
     }
 }
 
-/// Whether another custodian may succeed: this one may have been replaced, or its release may have no tickets.
+/// Whether another custodian may succeed: this one may have been replaced.
 fn another_may_serve(error: &CliError) -> bool {
     matches!(status_of(error), Some(401 | 404 | 503)) || super::files::lost_copy(error).is_some()
 }

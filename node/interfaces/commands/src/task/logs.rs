@@ -113,20 +113,10 @@ async fn copy(
     let is_single = options.stdout || options.stderr || options.offset.is_some();
     let only = is_single.then_some(if options.stderr { "stderr" } else { "stdout" });
     let is_plain = options.tail.is_none() && !options.timestamps;
-    let streams = match only {
-        Some(stream) if is_plain => vec![stream],
-        _ => match copy_merged(task, options, only, limit, printer).await {
-            // A node of release 0.1.0 has only the single streams. A missing task or log gives the same error there.
-            Err(CliError::Problem(problem)) if problem.status == 404 && is_plain && !printer.has_printed => {
-                vec!["stdout", "stderr"]
-            }
-            copied => return copied,
-        },
-    };
-    for stream in streams {
-        copy_stream(task, options, stream, limit, printer).await?;
+    match only {
+        Some(stream) if is_plain => copy_stream(task, options, stream, limit, printer).await,
+        _ => copy_merged(task, options, only, limit, printer).await,
     }
-    Ok(())
 }
 
 async fn copy_merged(

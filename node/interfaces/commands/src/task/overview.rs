@@ -119,7 +119,7 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
     task.json["price"] = json!(price.map(|price| format!("{price} an hour{spot}")));
 }
 
-/// For a table, adds the task's current quote. A free task has none, and an older node reports none.
+/// For a table, adds the task's current quote. A free task has none.
 async fn add_quote(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
     if !matches!(client.output.format, Format::Table | Format::Wide) {
         return;

@@ -8,8 +8,7 @@ use cpi::units::{ByteSize, DurationText};
 use node_api::spot::{StartView, StartsView};
 use node_api::tasks::purchase::PurchaseView;
 
-/// Shows the purchase of a new task, and returns its time limit. The task is accepted, so a failure, as at an older
-/// node, is not an error.
+/// Shows the purchase of a new task, and returns its time limit. The task is accepted, so a failure is not an error.
 pub(crate) async fn announce(client: &Client, output: &Output, id: &str) -> Option<DurationText> {
     if output.quiet {
         return None;

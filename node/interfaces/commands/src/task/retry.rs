@@ -132,7 +132,7 @@ pub(super) async fn run(context: &Context, arguments: RetryArgs) -> Result<Exit,
     .await
 }
 
-/// Shows the quote of a task that has just been admitted again. A failure, as at an older node, is not an error.
+/// Shows the quote of a task that has just been admitted again. A failure is not an error.
 async fn announce_cost(client: &crate::client::Client, output: &Output, id: &str) {
     let Ok(quote) = client.get_as::<TaskQuoteView>(&format!("/v1/tasks/{id}/quote"), Vec::new()).await else { return };
 

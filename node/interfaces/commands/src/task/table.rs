@@ -2,7 +2,7 @@
 
 use super::COLUMNS;
 use super::overview::{duration, is_shown};
-use crate::exit::{CliError, Exit};
+use crate::exit::CliError;
 use crate::money::totals_text;
 use crate::output::{Column, Format, Kind, Output, chip_name, column, items, thousandths};
 use crate::{Context, ListArgs, Reply};
@@ -74,13 +74,11 @@ pub(super) async fn run(context: &Context, arguments: TableArgs) -> Result<(), C
         let mut query = query.clone();
         query.extend([("service", compare.service), ("order_by", compare.sort)]);
 
-        match client.list("/v1/tasks:table", query, list.all).await {
-            Ok(page) if is_table => return print(output, Reply::parse(page)?, is_compared || array.is_some()),
-            Ok(page) => return output.list(&page, COLUMNS, "id"),
-            // An earlier release lacks the route. Otherwise the plain list fails in the same way.
-            Err(error) if !is_compared && matches!(error.exit(), Exit::NotFound | Exit::Denied) => {}
-            Err(error) => return Err(error),
+        let page = client.list("/v1/tasks:table", query, list.all).await?;
+        if is_table {
+            return print(output, Reply::parse(page)?, is_compared || array.is_some());
         }
+        return output.list(&page, COLUMNS, "id");
     }
 
     let page = client.list("/v1/tasks", query, list.all).await?;

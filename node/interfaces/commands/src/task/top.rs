@@ -171,7 +171,7 @@ fn summary_text(usage: &TaskUsageView) -> String {
     text
 }
 
-/// Adds the summary to a task's status. The node may be of an earlier release.
+/// Adds the summary to a task's status, unless it cannot be read.
 pub(super) async fn show_summary(client: &TaskClient<'_>, task: &TaskView) -> Result<(), CliError> {
     if task.runs == 0 || task.array.is_some() || !is_table(client.output) || !client.output.columns.is_empty() {
         return Ok(());

@@ -80,8 +80,8 @@ struct Deposit {
 #[derive(Serialize, Deserialize)]
 struct Found {
     index: Index,
-    /// Always false, and read only by 0.4.0, which skips no version numbers if it is true. A holder cannot know that it
-    /// has the latest deposit: the depositor may have been cut off before it was lost.
+    /// Always false, and never read; 0.5.0 needs the field to decode the response. A holder cannot know that it has the
+    /// latest deposit: the depositor may have been cut off before it was lost.
     is_latest: bool,
 }
 

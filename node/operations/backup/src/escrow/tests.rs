@@ -124,7 +124,6 @@ async fn a_deposit_from_before_the_backup_or_from_another_history_changes_nothin
     assert!(!regions.catch_up(&backup).await);
 }
 
-/// A restored node of 0.4.0 would believe the claim, and issue the missed deposit's version numbers again.
 #[tokio::test(start_paused = true)]
 async fn a_running_holder_that_missed_a_deposit_does_not_claim_to_have_the_latest() {
     let mut regions = Regions::start().await;

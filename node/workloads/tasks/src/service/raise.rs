@@ -192,8 +192,7 @@ impl TaskService {
             if Instant::now() >= deadline {
                 let holder = self.parts.members.region(holder);
                 let why = format!("{holder} manages the task, and has not confirmed the raise");
-                let hint = "Try again. A region of release 0.4.0 cannot raise a quote.";
-                return Err(ApiError::new(Code::Unavailable, why).hint(hint));
+                return Err(ApiError::new(Code::Unavailable, why).hint("Try again."));
             }
 
             let QuoteTotal { currency, total_micro } = total.clone();

@@ -79,7 +79,7 @@ impl Endpoints {
             None => String::new(),
         };
 
-        // Every release takes an empty URL for one that it cannot use.
+        // A peer treats an empty URL as one that it cannot use.
         let url = self.current_url.get().map_or_else(|| own.url.clone(), |current| current().unwrap_or_default());
         Ok(Endpoint { url, certificate: first_certificate(&pem) })
     }

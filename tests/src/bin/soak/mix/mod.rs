@@ -55,7 +55,7 @@ pub struct MixOptions {
     /// The folder of the programs under test [default: that of this program]
     #[arg(long, requires = "mix")]
     programs: Option<PathBuf>,
-    /// The `causeway` of an earlier release. The regions begin with it, and the first event upgrades them.
+    /// The `causeway` of the last release. The regions begin with it, and the first event upgrades them.
     #[arg(long, requires = "mix")]
     old: Option<PathBuf>,
     /// The number of regions [default: by the seed]
@@ -115,7 +115,7 @@ fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Resu
     let regions = options.regions.map_or(default_regions, usize::from);
     let rounds = (soak.duration.as_secs() / ROUND.as_secs()) as usize;
     let mut shell = Shell::new(options, &soak.folder)?;
-    let mut events = events::schedule(&mut random, soak.seed, regions, rounds, options, shell.tests_custody())?;
+    let mut events = events::schedule(&mut random, soak.seed, regions, rounds, options)?;
     println!("regions: {regions}; events: {events:?}");
 
     let addressing = addressing(soak.seed, &events);
@@ -177,7 +177,6 @@ fn addressing(seed: u64, events: &VecDeque<Event>) -> Option<Addressing> {
 
 fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Findings) -> anyhow::Result<()> {
     findings.begin("the start");
-    world.may_book = !events.contains(&Event::Upgrade);
     objects::replenish(world, findings);
     machines::act(world, findings);
     checks::settle(world, findings);

@@ -166,7 +166,6 @@ pub fn spot_resources() -> Value {
 pub fn replenish(world: &mut World, findings: &mut Findings) {
     for &kind in Kind::value_variants() {
         let is_wanted = match kind {
-            Kind::Booking => world.may_book,
             Kind::Elastic => world.has_cloud,
             Kind::Large => world.random.random_ratio(1, 12),
             _ => true,

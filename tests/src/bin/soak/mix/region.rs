@@ -332,11 +332,11 @@ impl Region {
         );
         append(&self.node.process.config, &settings)?;
 
-        if is_seller && self.shell.has_verb("storage claim") {
+        if is_seller {
             self.add_engine()?;
         }
 
-        // The folder of an earlier release may have only `causeway`.
+        // The folder of `--programs` may have only `causeway`.
         if has_cloud || (is_seller && self.shell.programs.join(REST_PLUGIN).exists()) {
             let plugin = self.install_rest_plugin()?;
             self.start_hypervisor(&plugin)?;

@@ -162,17 +162,7 @@ impl Shell {
         Ok(self.line(line).stdout(log.try_clone()?).stderr(log).spawn()?)
     }
 
-    /// Whether the installed program has this verb, which earlier releases may lack.
-    pub fn has_verb(&self, verb: &str) -> bool {
-        self.query(&format!("causeway {verb} --help")).is_ok()
-    }
-
-    /// Whether the program under test, which is not installed before an upgrade, guards its engine and its clock.
-    pub fn tests_custody(&self) -> bool {
-        self.query(&format!("'{}/causeway' storage claim --help", self.programs.display())).is_ok()
-    }
-
-    /// Whether the installed program has this verb with `--cascade`, which earlier releases lack.
+    /// Whether this verb has `--cascade`.
     pub fn can_cascade(&self, verb: &str) -> bool {
         self.query(&format!("causeway {verb} --help")).is_ok_and(|help| help.contains("--cascade"))
     }

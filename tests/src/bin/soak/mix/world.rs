@@ -46,8 +46,6 @@ pub struct World {
     pub has_cloud: bool,
     /// Whether it has only the objects that [use the network most](super::objects::Kind::is_in_small_world).
     pub is_small: bool,
-    /// False until just before the seller's upgrade, because the bookings of earlier releases lock volumes out.
-    pub may_book: bool,
     /// Whether the operator lifts a record's restrictions, unknown to the check that must then fail.
     pub plants_leak: bool,
     /// Whether a project gets a higher budget than the check of limits, which must then fail, assumes.
@@ -79,7 +77,6 @@ impl World {
             seller: (buyer + 1) % regions,
             has_cloud,
             is_small,
-            may_book: true,
             plants_leak: false,
             plants_overspending: false,
             plants_overcharge: false,

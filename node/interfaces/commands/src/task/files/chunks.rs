@@ -45,7 +45,7 @@ pub(super) fn has_default_boundaries() -> bool {
     average_bytes().is_none()
 }
 
-/// Returns the bytes that were sent, or `None` if the node's release takes no chunks.
+/// Returns the bytes that were sent, or `None` if the part must be uploaded whole.
 pub(super) async fn upload(
     client: &Client,
     inputs: &Inputs,

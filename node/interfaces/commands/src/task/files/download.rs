@@ -524,7 +524,7 @@ async fn reopen(client: &Client, digest: ContentDigest, offset: u64) -> Result<P
     with_first_piece(client.artifact_from(digest, offset).await?).await
 }
 
-/// Fails unless the download makes progress. A node before 0.5.0 breaks off at the same damage each time.
+/// Fails unless the download makes progress, so that one which always breaks off at the same place ends.
 async fn with_first_piece(mut pieces: Pieces) -> Result<Pieces, CliError> {
     let first = pieces.next().await.transpose()?;
     Ok(futures::stream::iter(first.map(Ok)).chain(pieces).boxed())

@@ -80,7 +80,7 @@ async fn accepted(client: &Client, names: NewNames) -> NewNames {
     let mut accepted = NewNames::new();
     for batch in pairs.chunks(DIGESTS_MAX / 2) {
         let digests = batch.iter().flat_map(|(sha256, name)| [*sha256, *name]);
-        let Ok(Some(reply)) = ask_at_once(client, digests).await else { return NewNames::new() };
+        let Ok(reply) = ask_at_once(client, digests).await else { return NewNames::new() };
         if !reply.takes_list_names {
             return NewNames::new();
         }

@@ -125,7 +125,7 @@ impl ProjectFiles {
 
         let mut metadata = String::new();
         for file in existing(folder, &METADATA).into_iter().chain(existing(folder, &[".python-version"])) {
-            // A node of release 0.4.0 gives the build no code, and would try to install a lone setup.py.
+            // A setup file that is sent with the code reaches the build from there.
             let is_code = self.code.contains(&file) && name_of(&file).starts_with("setup.");
             if !is_code && !is_whole {
                 self.sent.insert(file.clone());

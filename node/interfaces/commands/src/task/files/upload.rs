@@ -106,31 +106,22 @@ impl Inputs {
         let distinct: Vec<&Part> = distinct.into_values().collect();
         let mut missing = Vec::new();
         for batch in distinct.chunks(DIGESTS_MAX) {
-            let known = ask_at_once(client, batch.iter().map(|part| part.digest)).await?;
-            let known: Option<BTreeSet<String>> = known.map(|reply| reply.artifacts.missing.into_iter().collect());
-            for part in batch {
-                let is_missing = match &known {
-                    Some(known) => known.contains(&part.digest.to_string()),
-                    None => !client.has_artifact(part.digest).await?,
-                };
-                missing.extend(is_missing.then_some(*part));
-            }
+            let reply = ask_at_once(client, batch.iter().map(|part| part.digest)).await?;
+            let lacked: BTreeSet<String> = reply.artifacts.missing.into_iter().collect();
+            missing.extend(batch.iter().copied().filter(|part| lacked.contains(&part.digest.to_string())));
         }
         Ok(missing)
     }
 }
 
-/// Asks which of `digests` the node lacks. `None` if they must be checked singly: release 0.1.0 has no such route.
+/// Asks which of `digests` the node lacks.
 pub(super) async fn ask_at_once(
     client: &Client,
     digests: impl Iterator<Item = ContentDigest>,
-) -> Result<Option<MissingWithNaming>, CliError> {
+) -> Result<MissingWithNaming, CliError> {
     let digests = digests.map(|digest| digest.to_string()).collect();
-    match client.post_as::<MissingWithNaming>("/v1/artifacts:missing", &DigestList { digests }).await {
-        Ok(reply) => Ok(Some(MissingWithNaming::clone(&reply))),
-        Err(CliError::Problem(problem)) if matches!(problem.status, 404 | 405) => Ok(None),
-        Err(error) => Err(error),
-    }
+    let reply = client.post_as::<MissingWithNaming>("/v1/artifacts:missing", &DigestList { digests }).await?;
+    Ok(MissingWithNaming::clone(&reply))
 }
 
 fn check_unchanged(part: &Part) -> Result<(), CliError> {

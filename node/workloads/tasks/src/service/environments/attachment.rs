@@ -16,7 +16,7 @@ pub(super) fn narrow(spec: &mut TaskDocument, base: &Base) {
         ..WrittenFields::default()
     };
     if let Some(environment) = &mut spec.job.environment {
-        // Providers and custodians of release 0.4.0 must be able to read the document.
+        // The build has applied these, so only the document as it was written keeps them.
         written.file = environment.file.take_if(|file| file.ends_with("poetry.lock") || file.ends_with("setup.py"));
         written.extras = std::mem::take(&mut environment.extras);
         written.groups = std::mem::take(&mut environment.groups);

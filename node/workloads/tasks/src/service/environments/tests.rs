@@ -113,7 +113,7 @@ fn the_build_gets_the_code_but_an_edit_keeps_the_key() {
 }
 
 #[test]
-fn extras_change_the_key_and_are_hidden_from_earlier_releases() {
+fn extras_change_the_key_and_stay_only_in_the_written_document() {
     let plain = task_with("poetry.lock", "");
     let mut written = plain.clone();
     written.job.environment.as_mut().unwrap().extras.push("train".to_owned());

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The response is whether nothing is left. If it is false, the origin asks again.
 pub(super) const REMOVE: Endpoint<RemovalRequest, bool> =
     Endpoint::new("tasks.remove_files").bytes_max(2 << 20, 1 << 10).timeout(Duration::from_secs(30));
-/// Does nothing. A release that serves it can purge.
+/// Does nothing. A region that responds can purge now.
 pub(super) const CAN_PURGE: Endpoint<(), ()> = Endpoint::new("artifacts.can_purge").timeout(Duration::from_secs(2));
 /// The most cached files that one request names.
 pub(super) const CACHED_MAX: usize = 20_000;

@@ -41,11 +41,11 @@ pub(super) fn keeps_limits(event: Event) -> bool {
     matches!(event, Restart | Kill | Pause | Partition | KeyRotation | Takeover | Switch | Drain | Reboot | PowerCut)
 }
 
-/// Creates the project, unless the programs are of an earlier release.
+/// Creates the project, if it must outlast `event`.
 pub fn create(world: &World, event: Event, findings: &mut Findings) -> Option<Capped> {
     // The task's half minute would double the time of a clock's step in a run of only custody events.
     let is_checked = keeps_limits(event) || (event.steps_clock() && !world.is_small);
-    if !is_checked || world.shell.query("causeway approval --help").is_err() {
+    if !is_checked {
         return None;
     }
     press(world).inspect_err(|error| findings.add(Check::Action, "a new budget", error)).ok()

@@ -81,10 +81,10 @@ fn raise_if_needed(home: &Region, id: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Announces a higher rate from the next minute on, unless the programs are of an earlier release. It is called some
-/// time before [`submit`], so that the catalogue has usually arrived.
+/// Announces a higher rate from the next minute on. It is called some time before [`submit`], so that the catalogue has
+/// usually arrived.
 pub fn announce(world: &World, event: Event, findings: &mut Findings) -> Option<Trial> {
-    if !keeps_limits(event) || world.buyer == world.seller || !world.shell.has_verb("task raise") {
+    if !keeps_limits(event) || world.buyer == world.seller {
         return None;
     }
 
@@ -227,10 +227,6 @@ pub fn finish(world: &mut World, trial: &Trial, disturbed: Duration, findings: &
 
 /// Compares what each task of every region has been charged so far with its quote.
 pub fn check(world: &mut World, findings: &mut Findings) {
-    if !world.shell.has_verb("task raise") {
-        return;
-    }
-
     let mut checked = std::mem::take(&mut world.ceilings.checked);
     for region in &world.regions {
         let charges = world.shell.eventually(|| charges(region));
@@ -260,7 +256,7 @@ fn charges(region: &Region) -> anyhow::Result<BTreeMap<String, Charged>> {
 }
 
 fn compare(world: &World, region: &Region, id: &str, charged: &Charged) -> anyhow::Result<()> {
-    // A replica has no quote, nor has a task of an earlier release. A removal or a restore may have taken the task.
+    // A replica has no quote. A removal or a restore may have taken the task.
     let quoted = world.shell.eventually(|| quote_of(region, id))?;
     let planted = world.ceilings.planted.as_ref().filter(|(task, _)| task == id).map(|(_, micro)| *micro);
     let Some(quote_micro) = planted.or(quoted) else { return Ok(()) };

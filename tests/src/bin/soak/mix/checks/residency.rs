@@ -34,9 +34,9 @@ fn content(name: &str) -> String {
     format!("restricted-{name}")
 }
 
-/// Creates a record, if there is a region that it could leave for, and the programs are no earlier release.
+/// Creates a record, if there is a region that it could leave for.
 pub fn create(world: &World, findings: &mut Findings) -> Option<Record> {
-    if world.regions.len() < 2 || world.shell.query("causeway data declassify --help").is_err() {
+    if world.regions.len() < 2 {
         return None;
     }
     let created = write(world, &world.regions[world.buyer]);

@@ -168,7 +168,6 @@ pub fn schedule(
     regions: usize,
     rounds: usize,
     options: &MixOptions,
-    tests_custody: bool,
 ) -> anyhow::Result<VecDeque<Event>> {
     let mut kinds = Event::value_variants().to_vec();
     kinds.retain(|event| *event != Event::Upgrade && !event.shifts_clocks() && event.regions_min() <= regions);
@@ -181,7 +180,6 @@ pub fn schedule(
         kinds.retain(|event| event.is_custody());
         draw_custody_events(random, kinds)
     } else if options.events.is_empty() {
-        kinds.retain(|event| tests_custody || !event.is_custody());
         draw_events(random, kinds, rounds)
     } else {
         VecDeque::from(options.events.clone())

@@ -164,28 +164,27 @@ pub fn restore(world: &mut World, at: usize, findings: &mut Findings) -> anyhow:
     region.node.start(&world.shell)?;
 
     // A restored node deletes nothing until it owns the engine. The claim is refused until the former owner is silent.
-    if region.engine.is_some() && world.shell.has_verb("storage claim") {
+    if region.engine.is_some() {
         region.wait_until_ready()?;
         world.shell.eventually(|| region.operate("storage claim --yes"))?;
     }
     Ok(())
 }
 
-/// Restarts one machine after another with the new program. The users go on while the versions are mixed.
+/// Restarts one machine after another with the new program. Regions on the two sides of the upgrade place nothing with
+/// each other, so the users go on once all nodes are upgraded, at first with the old workers.
 pub fn upgrade(world: &mut World, findings: &mut Findings) -> anyhow::Result<()> {
     world.shell.install(&world.shell.programs.join("causeway"), "")?;
 
     for at in 0..world.regions.len() {
-        if at == world.seller {
-            world.may_book = true;
-            objects::replenish(world, findings);
-        }
         restart(world, at, Duration::ZERO)?;
-        world.wait_until_whole()?;
-        objects::act(world, findings);
-        checks::settle(world, findings);
+    }
+    world.wait_until_whole()?;
+    objects::act(world, findings);
+    checks::settle(world, findings);
 
-        for worker in &mut world.regions[at].workers {
+    for region in &mut world.regions {
+        for worker in &mut region.workers {
             worker.restart(&world.shell)?;
         }
     }
@@ -231,10 +230,8 @@ pub fn skip_days(world: &mut World, days: u32, findings: &mut Findings) -> anyho
 
     // The machines have not rebooted, so to the nodes the date is a jump. The command also succeeds at a node that its
     // peers have convinced already.
-    if world.shell.has_verb("clock confirm") {
-        for region in &world.regions {
-            world.shell.eventually(|| region.operate("clock confirm --yes"))?;
-        }
+    for region in &world.regions {
+        world.shell.eventually(|| region.operate("clock confirm --yes"))?;
     }
     world.wait_until_whole()?;
 

@@ -53,11 +53,9 @@ pub fn remove_project(world: &mut World, at: usize, findings: &mut Findings) -> 
     let project = world.regions[at].project.clone();
 
     if let Err(error) = remove(world, at, "project remove", &project) {
-        if world.shell.can_cascade("project remove") {
-            findings.add(Check::Action, &project, &error);
-        }
+        findings.add(Check::Action, &project, &error);
 
-        // Without a cascade, the owner deletes what the manual says is in the way.
+        // So that the run can go on, the owner deletes what the manual says is in the way.
         let kinds = [Kind::Volume, Kind::Workspace, Kind::Service, Kind::Dataset, Kind::Output];
         for object in world.objects.clone().iter().filter(|object| object.home == at && kinds.contains(&object.kind)) {
             objects::delete(world, &object.name, findings);
@@ -98,10 +96,8 @@ pub fn retire_pool(world: &mut World, at: usize) -> anyhow::Result<()> {
         }
     }
 
-    let has_moved = world.shell.can_cascade("pool retire");
     for object in world.objects.iter_mut().filter(|object| object.provider == at) {
-        let has_volume = matches!(object.kind, Kind::Volume | Kind::Workspace);
-        let ends = object.kind == Kind::Booking || (has_volume && !has_moved);
+        let ends = object.kind == Kind::Booking;
         object.allowed.loss |= ends;
         object.allowed.absence |= ends;
     }
@@ -109,13 +105,8 @@ pub fn retire_pool(world: &mut World, at: usize) -> anyhow::Result<()> {
 }
 
 pub fn leave(world: &mut World, at: usize) -> anyhow::Result<()> {
-    let is_orderly = world.shell.can_cascade("member leave");
-    if is_orderly {
-        remove(world, at, "member leave", "")?;
-    } else {
-        remove(world, at, "member expel", &format!("{} --reason mix", world.regions[at].name))?;
-    }
-    replace_member(world, at, is_orderly)
+    remove(world, at, "member leave", "")?;
+    replace_member(world, at, true)
 }
 
 pub fn expel(world: &mut World, at: usize) -> anyhow::Result<()> {
