@@ -116,19 +116,14 @@ impl StreamClass {
             Self::RaftLog => "/causeway/raft_log/1.0.0",
             Self::RaftSnapshot => "/causeway/raft_snapshot/1.0.0",
             Self::Registry => "/causeway/registry/1.0.0",
-            Self::Negotiation => "/causeway/negotiation/1.0.0",
-            Self::Custody => "/causeway/custody/1.0.0",
-            Self::RunEvents => "/causeway/run_events/1.0.0",
-            Self::Logs => "/causeway/logs/1.0.0",
-            Self::Digests => "/causeway/digests/1.0.0",
+            Self::Negotiation => "/causeway/negotiation/2.0.0",
+            Self::Custody => "/causeway/custody/2.0.0",
+            Self::RunEvents => "/causeway/run_events/2.0.0",
+            Self::Logs => "/causeway/logs/2.0.0",
+            Self::Digests => "/causeway/digests/2.0.0",
             Self::Billing => "/causeway/billing/1.0.0",
-            Self::Bulk => "/causeway/bulk/1.0.0",
+            Self::Bulk => "/causeway/bulk/2.0.0",
         })
-    }
-
-    /// Whether frames are written only after the capability handshake.
-    pub(super) fn awaits_capabilities(self) -> bool {
-        self > Self::Registry
     }
 
     pub(super) const fn index(self) -> usize {

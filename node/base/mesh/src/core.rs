@@ -4,6 +4,7 @@ use crate::class::Channel;
 use crate::direct::Callbacks;
 use crate::endpoint::server::Registration;
 use crate::gossip::Subscription;
+use crate::greeting::Release;
 use crate::lane::OPEN_TIMEOUT;
 use crate::link::Link;
 use crate::paths::reachability::Reachability;
@@ -11,11 +12,10 @@ use crate::ping::Pinger;
 use crate::roster::Roster;
 use crate::stats::{Stats, add};
 use crate::transport::Sockets;
-use crate::{Handlers, MeshError, MeshStats, PeerEvent, RosterEntry, addresses, capabilities};
+use crate::{Handlers, MeshError, MeshStats, PeerEvent, RosterEntry, addresses, greeting};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use consensus_base::envelope::Federation;
-use consensus_core::capability::Capabilities;
 use consensus_registry::membership::{Candidate, PEERS_MAX, choose_peers};
 use cpi::ids::MemberId;
 use libp2p::gossipsub::{MessageAcceptance, MessageId};
@@ -85,8 +85,8 @@ pub(super) struct Core {
     /// Set only in tests.
     pub simulated_links: std::sync::OnceLock<Arc<dyn crate::testing::SimulatedLinks>>,
     pub subscriptions: ArcSwap<Vec<Arc<Subscription>>>,
-    /// What each connected member announced on its current connection.
-    pub capabilities: watch::Sender<BTreeMap<MemberId, Capabilities>>,
+    /// The release that each connected member announced on its current connection.
+    pub greeted: watch::Sender<BTreeMap<MemberId, Release>>,
     pub control: Control,
     pub urgent_control: Control,
     pub pinger: Pinger,
@@ -222,7 +222,7 @@ impl Core {
         for (member, link) in old.iter() {
             if !links.get(member).is_some_and(|kept| Arc::ptr_eq(kept, link)) {
                 link.cancel.cancel();
-                capabilities::forget(self, *member);
+                greeting::forget(self, *member);
             }
         }
         choose(&links);
@@ -244,7 +244,7 @@ impl Core {
         links.insert(old.member, link);
         self.links.store(Arc::new(links));
         old.cancel.cancel();
-        capabilities::forget(self, old.member);
+        greeting::forget(self, old.member);
         let _ = self.commands.send(Command::Reconcile);
     }
 

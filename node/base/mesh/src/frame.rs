@@ -39,12 +39,7 @@ pub(super) struct Frame {
     pub deadline_ms: u32,
     pub trace: TraceId,
     pub payload: Bytes,
-    /// Checked by the sender, and not encoded.
-    pub condition: Condition,
 }
-
-/// A capability, and whether the peer must have it or lack it.
-pub(super) type Condition = Option<(&'static str, bool)>;
 
 /// A framing error. The stream is closed, because later bytes cannot be trusted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -99,7 +94,7 @@ impl Frame {
         let deadline_ms = frame.get_u32();
         let mut trace = TraceId::default();
         frame.copy_to_slice(&mut trace.0);
-        Ok(Some(Self { kind, correlation, deadline_ms, trace, payload: frame.freeze(), condition: None }))
+        Ok(Some(Self { kind, correlation, deadline_ms, trace, payload: frame.freeze() }))
     }
 }
 
@@ -178,7 +173,6 @@ mod tests {
             correlation: 7,
             deadline_ms: 250,
             trace: TraceId([9; 16]),
-            condition: None,
             payload: Bytes::from_static(payload),
         }
     }

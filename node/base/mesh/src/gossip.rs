@@ -34,10 +34,10 @@ const DIGEST_NEIGHBOURS: usize = 3;
 /// Size of a message id in a control message: a peer id and a sequence number as text, and their framing.
 const MESSAGE_ID_BYTES: usize = 52 + 20 + 2;
 /// Maximum message ids in one IHAVE or IWANT. A receiver closes the stream on an oversized control message, and after
-/// five streams gossipsub disables itself for the connection. Release 0.1.0 accepts 16 KiB.
+/// five streams gossipsub disables itself for the connection.
 const MESSAGE_IDS_MAX: usize = 200;
 const _: () = assert!(MESSAGE_IDS_MAX * MESSAGE_ID_BYTES + MESSAGE_OVERHEAD_BYTES <= 16 << 10);
-/// Maximum size of a received RPC, and of its control part. Release 0.1.0 sends up to 5,000 ids at once. Gossipsub
+/// Maximum size of a received RPC, and of its control part. Gossipsub allows 5,000 ids at once. It
 /// compares this with its whole read buffer, so it must also exceed the largest message by a wide margin.
 pub(super) const RPC_BYTES_MAX: usize = 512 << 10;
 const _: () =

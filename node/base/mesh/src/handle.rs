@@ -2,8 +2,8 @@
 
 use crate::class::Channel;
 use crate::core::{Command, Core};
-use crate::frame::Condition;
 use crate::gossip::Subscription;
+use crate::greeting::Release;
 use crate::stats::add;
 use crate::{
     BulkStream, GossipTopic, MeshError, MeshStats, PeerEvent, PeerView, RosterEntry, StreamClass, Topic, TopicHandler,
@@ -11,7 +11,6 @@ use crate::{
 };
 use bytes::Bytes;
 use consensus_base::shared::Shared;
-use consensus_core::capability::Capabilities;
 use cpi::ids::MemberId;
 use node_telemetry::background::supervise;
 use node_telemetry::trace::TraceId;
@@ -41,30 +40,6 @@ impl MeshHandle {
     /// # Errors
     /// [`MeshError`]: `Busy` if the queue is full, `Unreachable` without a connection, `Unknown`, `TooLarge`.
     pub fn send(&self, to: MemberId, class: StreamClass, frame: Bytes) -> Result<(), MeshError> {
-        self.enqueue(to, class, frame, None)
-    }
-
-    /// As [`Self::send`], but the frame is dropped unless the peer has `capability` (or lacks it, if `present` is false).
-    /// That is decided for the connection that carries it. Raft's and the registry's classes do not wait for the
-    /// handshake, and refuse such frames.
-    pub fn send_if(
-        &self,
-        to: MemberId,
-        class: StreamClass,
-        frame: Bytes,
-        capability: &'static str,
-        present: bool,
-    ) -> Result<(), MeshError> {
-        if !class.awaits_capabilities() {
-            return Err(MeshError::Refused { member: to, reason: "this class carries no conditional frames" });
-        }
-        if to == self.core.me && Capabilities::current().has(capability) != present {
-            return Ok(());
-        }
-        self.enqueue(to, class, frame, Some((capability, present)))
-    }
-
-    fn enqueue(&self, to: MemberId, class: StreamClass, frame: Bytes, condition: Condition) -> Result<(), MeshError> {
         let sent = if to == self.core.me {
             self.send_local(class, frame)
         } else if let Some(links) = self.core.simulated_links.get() {
@@ -72,7 +47,7 @@ impl MeshHandle {
         } else {
             let link = self.core.link(to)?;
             self.core.keep(&link);
-            link.lane(class.into())?.send(frame, condition)
+            link.lane(class.into())?.send(frame)
         };
         self.count_busy(class.into(), &sent);
         sent
@@ -191,18 +166,19 @@ impl MeshHandle {
         member == self.core.me || self.core.link(member).is_ok_and(|link| *link.connected.borrow())
     }
 
-    /// What `member` announced on its current connection: the empty set for a release before 0.3.0, and `None` if it is
-    /// not connected or the handshake is not complete.
-    pub fn capabilities(&self, member: MemberId) -> Option<Capabilities> {
-        if member == self.core.me {
-            return Some(Capabilities::current());
-        }
-        self.core.capabilities.borrow().get(&member).cloned()
+    /// Whether `member` is connected, and the handshake of that connection is complete.
+    pub fn is_greeted(&self, member: MemberId) -> bool {
+        member == self.core.me || self.core.greeted.borrow().contains_key(&member)
     }
 
-    /// Follows [`Self::capabilities`] of all other members.
-    pub fn watch_capabilities(&self) -> watch::Receiver<BTreeMap<MemberId, Capabilities>> {
-        self.core.capabilities.subscribe()
+    /// Whether `member` is connected with a release that lacks this one's protocols for tasks and files.
+    pub fn is_outdated(&self, member: MemberId) -> bool {
+        self.core.greeted.borrow().get(&member) == Some(&Release::UNNUMBERED)
+    }
+
+    /// Follows the other members of which [`Self::is_greeted`] holds, with their releases.
+    pub fn watch_greeted(&self) -> watch::Receiver<BTreeMap<MemberId, Release>> {
+        self.core.greeted.subscribe()
     }
 
     /// The smoothed round trip to `of`; zero to itself.

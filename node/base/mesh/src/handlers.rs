@@ -96,6 +96,8 @@ pub struct Handlers {
     pub gossip: Option<std::sync::Arc<dyn GossipHandler>>,
     /// For the join protocol; without it joiners are refused.
     pub join: Option<std::sync::Arc<dyn JoinHandler>>,
+    /// For members of the previous release.
+    pub retired: crate::Retired,
 }
 
 /// A handler that is installed after the mesh starts, because drivers need the mesh's handle first. The gate admits no

@@ -7,7 +7,7 @@ use crate::lane::OPEN_TIMEOUT;
 use crate::link::Link;
 use crate::pipe::{FrameReader, StreamEnd, write_frames};
 use crate::stats::add;
-use crate::{StreamClass, bulk, capabilities};
+use crate::{StreamClass, bulk, greeting};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::io::AsyncReadExt as _;
@@ -62,7 +62,7 @@ async fn greet(core: Arc<Core>, channel: Channel, peer: PeerId, mut stream: Stre
     if send_welcome(&mut stream, Welcome::Yes).await.is_err() {
         return;
     }
-    if channel == Channel::Calls && capabilities::send(&mut stream).await.is_err() {
+    if channel == Channel::Calls && greeting::send(&core, &mut stream).await.is_err() {
         return;
     }
     let ended = tokio::select! {
@@ -159,5 +159,5 @@ async fn answer(core: &Core, from: cpi::ids::MemberId, channel: Channel, frame: 
             (FrameKind::Failed, Bytes::from(message))
         }
     };
-    Some(Frame { kind, correlation: frame.correlation, deadline_ms: 0, trace: frame.trace, payload, condition: None })
+    Some(Frame { kind, correlation: frame.correlation, deadline_ms: 0, trace: frame.trace, payload })
 }

@@ -7,10 +7,11 @@
 
 use crate::class::Channel;
 use crate::core::Core;
-use crate::frame::{Condition, Frame, FrameError, FrameKind, Hello, Welcome};
+use crate::frame::{Frame, FrameError, FrameKind, Hello, Welcome};
+use crate::greeting::Release;
 use crate::pipe::{FrameReader, StreamEnd, write_frames};
 use crate::stats::add;
-use crate::{MeshError, StreamClass, capabilities};
+use crate::{MeshError, StreamClass, greeting};
 use bytes::Bytes;
 use cpi::ids::MemberId;
 use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -67,13 +68,13 @@ impl Drop for PendingRequestGuard<'_> {
 
 impl Lane {
     /// Queues a one-way frame.
-    pub fn send(&self, payload: Bytes, condition: Condition) -> Result<(), MeshError> {
-        self.enqueue(FrameKind::OneWay, 0, 0, payload, condition)
+    pub fn send(&self, payload: Bytes) -> Result<(), MeshError> {
+        self.enqueue(FrameKind::OneWay, 0, 0, payload)
     }
 
     /// Queues a one-way frame whose handler may take up to `deadline`.
     pub fn notify(&self, payload: Bytes, deadline: Duration) -> Result<(), MeshError> {
-        self.enqueue(FrameKind::OneWay, 0, u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX), payload, None)
+        self.enqueue(FrameKind::OneWay, 0, u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX), payload)
     }
 
     /// Queues a request and waits for its response.
@@ -89,7 +90,7 @@ impl Lane {
         }
         let _forget = PendingRequestGuard(&self.shared, correlation);
         let deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX).max(1);
-        self.enqueue(FrameKind::Request, correlation, deadline_ms, payload, None)?;
+        self.enqueue(FrameKind::Request, correlation, deadline_ms, payload)?;
         match tokio::time::timeout(deadline, reply_rx).await {
             Ok(Ok(response)) => response,
             Ok(Err(_)) => Err(MeshError::Disconnected { member: self.member }),
@@ -101,21 +102,14 @@ impl Lane {
         }
     }
 
-    fn enqueue(
-        &self,
-        kind: FrameKind,
-        correlation: u64,
-        deadline_ms: u32,
-        payload: Bytes,
-        condition: Condition,
-    ) -> Result<(), MeshError> {
+    fn enqueue(&self, kind: FrameKind, correlation: u64, deadline_ms: u32, payload: Bytes) -> Result<(), MeshError> {
         let limits = self.channel.limits();
         let bytes = payload.len();
         if bytes > limits.frame_bytes_max {
             return Err(MeshError::TooLarge { class: self.channel.class(), bytes, bytes_max: limits.frame_bytes_max });
         }
         let before = self.shared.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let frame = Frame { kind, correlation, deadline_ms, trace: TraceId::current(), payload, condition };
+        let frame = Frame { kind, correlation, deadline_ms, trace: TraceId::current(), payload };
         let refused = if before + bytes > limits.queue_bytes_max {
             Some(MeshError::Busy { member: self.member, class: self.channel.class() })
         } else {
@@ -180,7 +174,7 @@ impl LaneTask {
         let mut backoff = BACKOFF.0;
         loop {
             if self.channel == Channel::Calls {
-                capabilities::forget(&self.core, self.member);
+                greeting::forget(&self.core, self.member);
             }
             if self.wait_connected().await.is_err() {
                 return;
@@ -238,32 +232,21 @@ impl LaneTask {
         }
     }
 
-    async fn open(&self) -> Result<Option<Stream>, MeshError> {
+    async fn open(&self) -> Result<Stream, MeshError> {
         match self.channel {
-            Channel::Class(class) => open_stream(&self.core, self.member, self.peer, class, &[]).await.map(Some),
-            Channel::Calls => capabilities::open(&self.core, self.member, self.peer).await,
+            Channel::Class(class) => open_stream(&self.core, self.member, self.peer, class, &[]).await,
+            Channel::Calls => greeting::open(&self.core, self.member, self.peer).await,
         }
     }
 
-    /// Writes frames and reads responses. Without a stream, the peer's release lacks the protocol and every frame fails.
-    async fn drive(&mut self, stream: Option<Stream>) {
-        let Some(stream) = stream else {
-            while let Some(frame) = self.queue.recv().await {
-                self.fail(frame, &MeshError::Refused { member: self.member, reason: Welcome::Unserved.reason() });
-            }
-            return;
-        };
-        let known = match self.channel.class().awaits_capabilities() {
-            true => capabilities::known(&self.core, self.member).await,
-            false => Default::default(),
-        };
+    /// Writes frames and reads responses.
+    async fn drive(&mut self, stream: Stream) {
         let (reader, writer) = stream.split();
         let shared = &self.shared;
         // Skip requests whose caller has stopped waiting.
         let wanted = |frame: &Frame| {
             shared.queued_bytes.fetch_sub(frame.payload.len(), Ordering::Relaxed);
-            frame.condition.is_none_or(|(capability, present)| known.has(capability) == present)
-                && (frame.kind != FrameKind::Request || shared.pending().contains_key(&frame.correlation))
+            frame.kind != FrameKind::Request || shared.pending().contains_key(&frame.correlation)
         };
         let ended = tokio::select! {
             ended = write_frames(&self.core, self.channel, &mut self.queue, wanted, writer) => ended,
@@ -312,7 +295,9 @@ pub(super) async fn open_stream(
     let mut control = core.control_for(class.into());
     let stream = control.open_stream(peer, class.protocol()).await.map_err(|error| match error {
         libp2p_stream::OpenStreamError::UnsupportedProtocol(_) => {
-            MeshError::Refused { member, reason: Welcome::NotAdmitted.reason() }
+            let is_old = core.greeted.borrow().get(&member) == Some(&Release::UNNUMBERED);
+            let reason = if is_old { "its node has yet to be upgraded" } else { Welcome::NotAdmitted.reason() };
+            MeshError::Refused { member, reason }
         }
         _ => MeshError::Unreachable { member },
     })?;

@@ -20,7 +20,6 @@
 mod addresses;
 mod behaviour;
 mod bulk;
-mod capabilities;
 mod class;
 mod config;
 mod connections;
@@ -32,6 +31,7 @@ mod error;
 mod frame;
 mod gate;
 mod gossip;
+mod greeting;
 mod handle;
 mod handlers;
 mod inbound;
@@ -45,6 +45,7 @@ mod ping;
 mod pipe;
 mod priority;
 mod relays;
+mod retired;
 mod roster;
 mod stats;
 mod swarm;
@@ -62,8 +63,9 @@ extern crate self as node_mesh;
 pub use bulk::BulkStream;
 pub use class::{ClassLimits, StreamClass};
 pub use config::{MeshConfig, MeshSettings};
-pub use endpoint::{CallError, Codec, Endpoint, MessageError, Route, base64};
+pub use endpoint::{CallError, Codec, Endpoint, MessageError, base64};
 pub use error::{MeshError, StartMeshError};
+pub use greeting::Release;
 pub use handle::MeshHandle;
 pub use handlers::{
     BulkHandler, FrameHandler, GossipHandler, GossipVerdict, Handlers, JoinHandler, JoinPeer, Late, TopicHandler,
@@ -71,6 +73,7 @@ pub use handlers::{
 pub use join::{AskError, ask};
 pub use paths::reachability::{addresses_to_announce, public_host};
 pub use peers::{PeerEvent, PeerView};
+pub use retired::Retired;
 pub use roster::{RosterEntry, peer_name};
 pub use stats::{ClassCounters, MeshStats};
 pub use topic::{GossipTopic, Topic};
@@ -103,16 +106,6 @@ impl Mesh {
     /// # Errors
     /// [`StartMeshError`] if an address is invalid or cannot be bound.
     pub async fn start(seed: &[u8; 32], config: MeshConfig, handlers: Handlers) -> Result<MeshHandle, StartMeshError> {
-        Self::start_with(seed, config, handlers, class::Channel::all().collect()).await
-    }
-
-    /// Starts a mesh that accepts only the streams of `channels`.
-    async fn start_with(
-        seed: &[u8; 32],
-        config: MeshConfig,
-        handlers: Handlers,
-        channels: Vec<class::Channel>,
-    ) -> Result<MeshHandle, StartMeshError> {
         let roster = Arc::new(ArcSwap::<roster::Roster>::default());
         let mut dial_map = std::collections::BTreeMap::new();
         for (region, text) in &config.settings.dial_map {
@@ -150,7 +143,7 @@ impl Mesh {
             simulated_links: std::sync::OnceLock::new(),
             is_started: false.into(),
             subscriptions: ArcSwap::default(),
-            capabilities: tokio::sync::watch::Sender::default(),
+            greeted: tokio::sync::watch::Sender::default(),
             control: control.clone(),
             urgent_control: swarm.behaviour().members.inner.urgent_streams.new_control(),
             pinger: ping::Pinger {
@@ -169,9 +162,13 @@ impl Mesh {
         });
 
         let twice = "a new swarm has no registered protocols";
-        for channel in channels {
+        for channel in class::Channel::all() {
             let incoming = control.accept(channel.protocol()).expect(twice);
             core.tasks.spawn(supervise("mesh_streams", inbound::accept(Arc::clone(&core), channel, incoming)));
+        }
+        for &(name, class) in core.handlers.retired.protocols {
+            let incoming = control.accept(libp2p::StreamProtocol::new(name)).expect(twice);
+            core.tasks.spawn(supervise("mesh_streams", retired::accept(Arc::clone(&core), class, incoming)));
         }
         let incoming = ping_control.accept(libp2p::ping::PROTOCOL_NAME).expect(twice);
         core.tasks.spawn(supervise("mesh_pings", ping::serve(Arc::clone(&core), incoming)));

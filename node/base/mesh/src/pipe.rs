@@ -154,7 +154,6 @@ mod tests {
             kind: FrameKind::OneWay,
             correlation: 0,
             deadline_ms: 0,
-            condition: None,
             trace: TraceId::default(),
             payload: Bytes::from_static(payload),
         };

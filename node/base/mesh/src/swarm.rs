@@ -11,7 +11,7 @@ use crate::paths::ControlPath;
 use crate::peers::PeerEvent;
 use crate::relays::Relays;
 use crate::stats::add;
-use crate::{addresses, capabilities, gossip, relays, transport};
+use crate::{addresses, gossip, greeting, relays, transport};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use libp2p::core::ConnectedPoint;
@@ -340,7 +340,7 @@ impl SwarmTask {
         };
         let direction = if endpoint.is_dialer() { PathDirection::Outbound } else { PathDirection::Inbound };
 
-        capabilities::forget(&self.core, link.member);
+        greeting::forget(&self.core, link.member);
         let replaces = link.connect(ControlPath { transport, direction, address: address.clone(), relay });
         match relay {
             None => tracing::info!(member = %link.member, %address, ?transport, replaces, "peer connected"),

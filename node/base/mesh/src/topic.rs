@@ -19,7 +19,7 @@ impl Topic {
     pub fn name(self) -> &'static str {
         match self {
             Self::Registrations => "/causeway/registrations/1.0.0",
-            Self::Digests => "/causeway/digests/1.0.0",
+            Self::Digests => "/causeway/digests/2.0.0",
             Self::Votes => "/causeway/votes/1.0.0",
         }
     }

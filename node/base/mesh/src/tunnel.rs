@@ -14,7 +14,6 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::io::AsyncReadExt as _;
 use libp2p::{Stream, StreamProtocol};
-use libp2p_stream::OpenStreamError;
 use node_telemetry::background::supervise;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,9 +40,6 @@ type Handler = Arc<Serve>;
 
 impl MeshHandle {
     /// Opens a tunnel to another member.
-    ///
-    /// # Errors
-    /// [`CallError::Unsupported`] if its release has no tunnels.
     pub async fn open_tunnel(&self, member: MemberId) -> Result<Tunnel, CallError> {
         let link = self.core.reach(member, OPEN_TIMEOUT).await.map_err(CallError::Mesh)?;
 
@@ -60,9 +56,6 @@ impl MeshHandle {
         let mut control = self.core.control.clone();
         let stream = match tokio::time::timeout(OPEN_TIMEOUT, control.open_stream(link.peer, PROTOCOL)).await {
             Ok(Ok(stream)) => stream,
-            Ok(Err(OpenStreamError::UnsupportedProtocol(_))) => {
-                return Err(CallError::Unsupported { member, endpoint: "tunnels" });
-            }
             _ => return Err(unreachable()),
         };
         let greeting =

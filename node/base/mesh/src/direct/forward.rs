@@ -4,7 +4,7 @@
 //! transfer has legs of its own, each as fast as the relay's own transfers. The TLS inside them is from end to end, so
 //! the relay cannot read it.
 
-use super::{Options, Purpose, credentials};
+use super::{Options, Purpose};
 use crate::bulk::{self, BulkStream};
 use crate::core::Core;
 use crate::link::Link;
@@ -88,9 +88,6 @@ async fn open_leg(core: &Arc<Core>, to: MemberId, purpose: Purpose, options: Opt
     let link = core.link(to).map_err(io::Error::other)?;
     if link.relay().is_some() {
         return Err(io::Error::other("the relay is not connected directly"));
-    }
-    if !credentials(core, &link).await.is_some_and(|credentials| credentials.has_paths) {
-        return Err(io::Error::other("the release of the relay forwards only the control connection"));
     }
 
     let header = purpose.to_header();

@@ -12,7 +12,7 @@ use crate::core::Core;
 use crate::frame::Welcome;
 use crate::link::Link;
 use crate::stats::add;
-use crate::{CallError, Endpoint, MeshHandle, StartMeshError, StreamClass};
+use crate::{Endpoint, MeshHandle, StartMeshError, StreamClass};
 use bytes::Bytes;
 use cpi::ids::MemberId;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -25,14 +25,12 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 const NAME: &str = "bulk.causeway.invalid";
 
-const GRANT: Endpoint<(), Grant> = Endpoint::new("mesh.direct");
+const GRANT: Endpoint<(), Grant> = Endpoint::new("mesh.grant");
 
 #[derive(Serialize, Deserialize)]
 struct Grant {
     certificate: Vec<u8>,
     token: [u8; 32],
-    #[serde(default)]
-    has_paths: bool,
 }
 
 /// What a member has granted on its current control connection.
@@ -41,15 +39,11 @@ pub(crate) enum Access {
     #[default]
     Unknown,
     Granted(Arc<Credentials>),
-    /// Its release takes no direct connections.
-    Unsupported,
 }
 
 pub(crate) struct Credentials {
     connector: TlsConnector,
     token: [u8; 32],
-    /// Whether the member calls back, forwards and takes part in trials. Release 0.4.0 can only be dialled.
-    pub has_paths: bool,
 }
 
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
@@ -72,7 +66,7 @@ pub(super) fn serve_grants(mesh: &MeshHandle) -> Result<(), StartMeshError> {
     let state = (Arc::downgrade(&mesh.core), certificate.to_vec());
     mesh.serve(GRANT, state, |(core, certificate), from, ()| async move {
         let (_, link) = Core::caller(&core, from)?;
-        Ok(Grant { certificate, token: link.direct_token, has_paths: true })
+        Ok(Grant { certificate, token: link.direct_token })
     });
     Ok(())
 }
@@ -109,28 +103,18 @@ pub(super) async fn greet(core: &Core, socket: BulkStream) -> io::Result<(Arc<Li
 pub(crate) async fn credentials(core: &Arc<Core>, link: &Link) -> Option<Arc<Credentials>> {
     let access = link.access();
     let mut access = access.lock().await;
-    match &*access {
-        Access::Granted(credentials) => return Some(Arc::clone(credentials)),
-        Access::Unsupported => return None,
-        Access::Unknown => {}
+    if let Access::Granted(credentials) = &*access {
+        return Some(Arc::clone(credentials));
     }
 
-    let grant = match MeshHandle::of(core).call(GRANT, link.member, &()).await {
-        Ok(grant) => grant,
-        Err(CallError::Unsupported { .. }) => {
-            *access = Access::Unsupported;
-            return None;
-        }
-        Err(_) => return None,
-    };
-
+    let grant = MeshHandle::of(core).call(GRANT, link.member, &()).await.ok()?;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from(grant.certificate)).ok()?;
     let builder = rustls::ClientConfig::builder_with_provider(provider());
     let builder = builder.with_protocol_versions(&[&rustls::version::TLS13]).ok()?;
     let connector = TlsConnector::from(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()));
 
-    let credentials = Arc::new(Credentials { connector, token: grant.token, has_paths: grant.has_paths });
+    let credentials = Arc::new(Credentials { connector, token: grant.token });
     *access = Access::Granted(Arc::clone(&credentials));
     Some(credentials)
 }

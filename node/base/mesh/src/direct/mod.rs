@@ -56,7 +56,7 @@ const HEAD_START_ROUND_TRIPS: u32 = 4;
 /// Starts the header of a stream that the mesh serves itself.
 const MESH_HEADER: &[u8] = b"/causeway/mesh/1.0.0";
 
-/// What the mesh itself does with a stream. Only members that have [`Credentials::has_paths`] know these.
+/// What the mesh itself does with a stream.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Purpose {
@@ -174,7 +174,7 @@ pub(super) fn open<'a>(
         // The first credentials may be stale, if the member's link to this node has been renewed.
         for _ in 0..2 {
             let credentials = credentials(core, link).await?;
-            let ways = match link.with_paths(|paths| paths.choose(Instant::now(), credentials.has_paths)) {
+            let ways = match link.with_paths(|paths| paths.choose(Instant::now())) {
                 Choice::Try(ways) => ways,
                 Choice::Retry(ways) => {
                     let mesh = Arc::clone(core);
@@ -200,20 +200,12 @@ pub(super) fn open<'a>(
 }
 
 /// Opens a direct connection by `way` alone, whatever is known of it. Also returns whether a proxy carries it.
-pub(super) async fn open_by(
-    core: &Arc<Core>,
-    link: &Link,
-    way: Way,
-    header: Option<&[u8]>,
-) -> io::Result<(BulkStream, bool)> {
+pub(super) async fn open_by(core: &Arc<Core>, link: &Link, way: Way, header: &[u8]) -> io::Result<(BulkStream, bool)> {
     let credentials = credentials(core, link).await.ok_or_else(|| io::Error::other("its node grants no access"))?;
     let options = Options { allows_tcp: true, is_tunnel: false };
     let (stream, is_proxied) = attempt(core, link, &credentials, way, options).await?;
 
-    match header {
-        Some(header) => Ok((introduce(core, &credentials, stream, header).await?, is_proxied)),
-        None => Ok((stream, is_proxied)),
-    }
+    Ok((introduce(core, &credentials, stream, header).await?, is_proxied))
 }
 
 async fn introduce(

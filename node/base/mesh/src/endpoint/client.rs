@@ -1,11 +1,9 @@
 //! Calls endpoints of other members.
 
-use super::{Endpoint, MessageError, NOT_STARTED, Route, SERVED, STARTING};
+use super::{Endpoint, MessageError, NOT_STARTED, SERVED, STARTING};
 use crate::class::Channel;
 use crate::{MeshError, MeshHandle, PeerEvent, StreamClass};
 use bytes::Bytes;
-use consensus_core::capability::Capabilities;
-use consensus_core::legacy;
 use cpi::ids::MemberId;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,10 +17,7 @@ const REPEAT_AFTER: Duration = Duration::from_secs(600);
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// The member's release lacks the endpoint. That cannot change before it reconnects.
-    #[error("the release of {member} does not support {endpoint}")]
-    Unsupported { member: MemberId, endpoint: &'static str },
-    /// The handler returned an error, or the member is still starting.
+    /// The handler returned an error, or the member is still starting or does not serve the endpoint.
     #[error("{member} returned an error: {message}")]
     Refused { member: MemberId, message: String },
     /// There was no response in time. The member may still have acted on the request.
@@ -48,7 +43,7 @@ impl MeshHandle {
     pub async fn call<Q, R>(&self, endpoint: Endpoint<Q, R>, member: MemberId, request: &Q) -> Result<R, CallError> {
         let invalid = |source| CallError::Codec { member, endpoint: endpoint.name, source };
         let request = endpoint.request.encode(request).map_err(invalid)?;
-        let response = self.exchange(endpoint.name, endpoint.route, member, &request, endpoint.timeout).await?;
+        let response = self.exchange(endpoint.name, endpoint.class, member, &request, endpoint.timeout).await?;
         endpoint.response.decode(&response).map_err(invalid)
     }
 
@@ -64,36 +59,29 @@ impl MeshHandle {
     async fn exchange(
         &self,
         endpoint: &'static str,
-        route: Option<Route>,
+        class: Option<StreamClass>,
         member: MemberId,
         request: &[u8],
         timeout: Duration,
     ) -> Result<Bytes, CallError> {
-        let has_calls = || self.capabilities(member).map(|known| known != Capabilities::default());
-        let unsupported = || CallError::Unsupported { member, endpoint };
         let failed = |error| match error {
-            MeshError::Refused { .. } if route.is_none() && has_calls() == Some(false) => unsupported(),
-            MeshError::Remote { message, .. } if route.is_some() && legacy::is_unknown_topic(&message) => unsupported(),
             MeshError::Remote { message, .. } => CallError::Refused { member, message },
             MeshError::Deadline { .. } => CallError::Timeout { member, endpoint },
             MeshError::Busy { .. } => CallError::Busy { member, endpoint },
             other => CallError::Mesh(other),
         };
-        if route.is_none_or(|route| matches!(route, Route::Topic(_)) && has_calls() == Some(true)) {
-            let frame = named(endpoint, request);
-            let response = self.request_on(member, Channel::Calls, frame, timeout).await.map_err(failed)?;
-            match (response.first(), route) {
-                (Some(&SERVED), _) => return Ok(response.slice(1..)),
-                (Some(&NOT_STARTED), None) => return Err(CallError::Refused { member, message: STARTING.to_owned() }),
-                // A program may serve a topic from its own handler of the registry's stream.
-                _ => {}
-            }
+        if let Some(class) = class {
+            return self.request(member, class, Bytes::copy_from_slice(request), timeout).await.map_err(failed);
         }
-        let (class, frame) = match route.ok_or_else(unsupported)? {
-            Route::Topic(topic) => (StreamClass::Registry, [&[topic], request].concat()),
-            Route::Class(class) => (class, request.to_vec()),
+
+        let response =
+            self.request_on(member, Channel::Calls, named(endpoint, request), timeout).await.map_err(failed)?;
+        let message = match response.first() {
+            Some(&SERVED) => return Ok(response.slice(1..)),
+            Some(&NOT_STARTED) => STARTING.to_owned(),
+            _ => format!("its release does not serve the {endpoint} request"),
         };
-        self.request(member, class, frame.into(), timeout).await.map_err(failed)
+        Err(CallError::Refused { member, message })
     }
 
     /// Distributes soft state until the future is dropped. Polls `current` every `interval`, and sends its value to
@@ -104,7 +92,7 @@ impl MeshHandle {
         interval: Duration,
         mut current: impl FnMut() -> Option<Q>,
     ) {
-        let Endpoint { name, route, timeout, request: codec, .. } = endpoint;
+        let Endpoint { name, class, timeout, request: codec, .. } = endpoint;
         // When each peer is due, and the delay after its next failure.
         let mut schedule = BTreeMap::<MemberId, (Instant, Duration)>::new();
         let (mut events, mut last) = (self.events(), Vec::new());
@@ -129,11 +117,11 @@ impl MeshHandle {
             }
             let mut due: Vec<MemberId> = self.core.links.load().keys().copied().collect();
             due.retain(|member| schedule.get(member).is_none_or(|(at, _)| *at <= Instant::now()));
-            let calls: Vec<_> = due.iter().map(|member| self.exchange(name, route, *member, &last, timeout)).collect();
+            let calls: Vec<_> = due.iter().map(|member| self.exchange(name, class, *member, &last, timeout)).collect();
             for (member, result) in due.into_iter().zip(futures::future::join_all(calls).await) {
                 let delay = schedule.get(&member).map_or(interval, |(_, delay)| *delay);
                 let (wait, next) = match result {
-                    Ok(_) | Err(CallError::Unsupported { .. }) => (REPEAT_AFTER, interval),
+                    Ok(_) => (REPEAT_AFTER, interval),
                     Err(error) => {
                         tracing::debug!(endpoint = name, %error, "failed to update a peer; will retry");
                         (delay, (delay * 2).min(RETRY_DELAY_MAX))

@@ -4,8 +4,7 @@
 //! request:  name length u8 | name | message        response:  status u8 | message
 //! ```
 //!
-//! Calls have their own stream and queue. An endpoint that older releases serve keeps their encoding and their
-//! [`Route`].
+//! Calls have their own stream and queue, except those of an endpoint that is declared [on a class](Endpoint::on_class).
 
 mod client;
 mod codec;
@@ -26,20 +25,11 @@ const SERVED: u8 = 1;
 const NOT_STARTED: u8 = 2;
 const STARTING: &str = "the node is starting";
 
-/// Where releases before 0.3.0 serve an endpoint.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Route {
-    /// On the registry's stream, after this byte. Newer peers are called by name.
-    Topic(u8),
-    /// As the only requests of this class. All peers are called there.
-    Class(StreamClass),
-}
-
 /// A call with request `Q` and response `R`. Declare it as a constant, and pass it to [`crate::MeshHandle::serve`] and
 /// [`crate::MeshHandle::call`].
 pub struct Endpoint<Q, R> {
     name: &'static str,
-    route: Option<Route>,
+    class: Option<StreamClass>,
     timeout: Duration,
     request: Codec<Q>,
     response: Codec<R>,
@@ -62,14 +52,19 @@ impl<Q: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> Endpoint<
 }
 
 impl<Q, R> Endpoint<Q, R> {
-    /// An endpoint that releases before 0.3.0 serve too.
-    pub const fn released(name: &'static str, route: Route, request: Codec<Q>, response: Codec<R>) -> Self {
-        Self::with(name, Some(route), request, response)
+    /// An endpoint with codecs of its own.
+    pub const fn binary(name: &'static str, request: Codec<Q>, response: Codec<R>) -> Self {
+        Self::with(name, None, request, response)
     }
 
-    const fn with(name: &'static str, route: Option<Route>, request: Codec<Q>, response: Codec<R>) -> Self {
+    /// An endpoint whose calls are the only requests of `class`, and use its stream and queue.
+    pub const fn on_class(name: &'static str, class: StreamClass, request: Codec<Q>, response: Codec<R>) -> Self {
+        Self::with(name, Some(class), request, response)
+    }
+
+    const fn with(name: &'static str, class: Option<StreamClass>, request: Codec<Q>, response: Codec<R>) -> Self {
         assert!(name.len() <= u8::MAX as usize, "an endpoint's name has at most 255 bytes");
-        Self { name, route, timeout: Duration::from_secs(5), request, response }
+        Self { name, class, timeout: Duration::from_secs(5), request, response }
     }
 
     /// The name on the wire, under which the tests record the messages.
@@ -92,9 +87,9 @@ impl<Q, R> Endpoint<Q, R> {
         self
     }
 
-    /// The caller's side of a released endpoint whose response type depends on the request.
+    /// The caller's side of an endpoint whose response type depends on the request.
     pub const fn returning<T>(self, mut response: Codec<T>) -> Endpoint<Q, T> {
         response.bytes_max = self.response.bytes_max;
-        Endpoint { name: self.name, route: self.route, timeout: self.timeout, request: self.request, response }
+        Endpoint { name: self.name, class: self.class, timeout: self.timeout, request: self.request, response }
     }
 }

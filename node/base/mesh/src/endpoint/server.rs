@@ -1,6 +1,6 @@
 //! Registers endpoints, and dispatches each inbound request to its endpoint or to its class's handler.
 
-use super::{Endpoint, NOT_STARTED, Route, SERVED, STARTING, UNSUPPORTED};
+use super::{Endpoint, NOT_STARTED, SERVED, STARTING, UNSUPPORTED};
 use crate::class::Channel;
 use crate::core::Core;
 use crate::{MeshHandle, StreamClass};
@@ -14,7 +14,7 @@ type Handler = Box<dyn Fn(MemberId, Bytes) -> BoxFuture<'static, Result<Bytes, S
 
 pub(crate) struct Registration {
     name: &'static str,
-    route: Option<Route>,
+    class: Option<StreamClass>,
     handler: Handler,
 }
 
@@ -49,11 +49,11 @@ impl MeshHandle {
             let (state, handler) = (state.clone(), handler.clone());
             Box::pin(endpoint.handle(frame, move |request| handler(state, from, request)))
         });
-        self.core.register(&Arc::new(Registration { name: endpoint.name, route: endpoint.route, handler }));
+        self.core.register(&Arc::new(Registration { name: endpoint.name, class: endpoint.class, handler }));
     }
 
-    /// Declares that the node has registered its endpoints. Until then, a call to an unknown one is refused and not
-    /// [`crate::CallError::Unsupported`], so that peers do not take a starting node for an older release.
+    /// Declares that the node has registered its endpoints. Until then, a call to an unknown one is refused with the reason
+    /// that the node is starting.
     pub fn finish_start(&self) {
         self.core.is_started.store(true, Ordering::Release);
     }
@@ -80,12 +80,8 @@ impl Core {
 
     pub async fn dispatch(&self, from: MemberId, channel: Channel, frame: Bytes) -> Result<Bytes, String> {
         let Channel::Class(class) = channel else { return self.dispatch_by_name(from, frame).await };
-        let (route, start) = match (class, frame.first()) {
-            (StreamClass::Registry, Some(topic)) => (Route::Topic(*topic), 1),
-            _ => (Route::Class(class), 0),
-        };
-        match self.endpoint(|it| it.route == Some(route)) {
-            Some(endpoint) => (endpoint.handler)(from, frame.slice(start..)).await,
+        match self.endpoint(|it| it.class == Some(class)) {
+            Some(endpoint) => (endpoint.handler)(from, frame).await,
             None => self.handlers.frames.get(&class).ok_or(STARTING)?.on_request(from, class, frame).await,
         }
     }
@@ -102,8 +98,7 @@ impl Core {
     }
 }
 
-/// Serves a released endpoint with the type's method `respond(&self, from, request)`: implements `serve_peers`, and
-/// the [`crate::FrameHandler`] that the type had before 0.3.0. New code calls [`MeshHandle::serve`].
+/// Implements `serve_peers`, which serves an endpoint with the type's method `respond(&self, from, request)`.
 #[macro_export]
 macro_rules! released_service {
     ($service:ty, $endpoint:expr) => {
@@ -112,20 +107,6 @@ macro_rules! released_service {
             pub fn serve_peers(self: ::std::sync::Arc<Self>, mesh: &$crate::MeshHandle) {
                 mesh.serve($endpoint, self, |this, from, request| async move { this.respond(from, request).await });
             }
-        }
-
-        #[::async_trait::async_trait]
-        impl $crate::FrameHandler for $service {
-            async fn on_request(
-                &self,
-                from: ::cpi::ids::MemberId,
-                _: $crate::StreamClass,
-                frame: ::bytes::Bytes,
-            ) -> Result<::bytes::Bytes, String> {
-                $endpoint.handle(frame, |request| self.respond(from, request)).await
-            }
-
-            fn on_frame(&self, _: ::cpi::ids::MemberId, _: $crate::StreamClass, _: ::bytes::Bytes) {}
         }
     };
 }

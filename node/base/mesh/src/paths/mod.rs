@@ -138,22 +138,23 @@ impl Paths {
         self.received_bytes_per_second = None;
     }
 
-    /// The ways that suit the control connection, the most promising first. `has_paths` is false for release 0.4.0.
-    fn ways(&self, has_paths: bool) -> Vec<Way> {
+    /// The ways that suit the control connection, the most promising first.
+    fn ways(&self) -> Vec<Way> {
         let Some(control) = &self.control else { return Vec::new() };
         let is_inbound = control.direction == PathDirection::Inbound;
         let prefers_callback = self.preferred.map_or(is_inbound, |preferred| preferred.way == Way::Callback);
 
-        match (control.is_relayed(), has_paths) {
-            (true, true) => vec![Way::Forward],
-            (_, false) => vec![Way::Dial],
-            (false, true) if prefers_callback => vec![Way::Callback, Way::Dial],
-            (false, true) => vec![Way::Dial, Way::Callback],
+        if control.is_relayed() {
+            vec![Way::Forward]
+        } else if prefers_callback {
+            vec![Way::Callback, Way::Dial]
+        } else {
+            vec![Way::Dial, Way::Callback]
         }
     }
 
-    pub fn choose(&mut self, now: Instant, has_paths: bool) -> Choice {
-        let mut ways = self.ways(has_paths);
+    pub fn choose(&mut self, now: Instant) -> Choice {
+        let mut ways = self.ways();
         ways.retain(|way| self.failed.get(way).is_none_or(|pause| pause.until <= now));
         ways.sort_by_key(|way| self.failed.contains_key(way));
 
@@ -219,14 +220,13 @@ mod tests {
     #[test]
     fn the_side_that_dialled_the_control_connection_dials_first() {
         let now = Instant::now();
-        let choice = |transport, direction, has_paths| connected(transport, direction).choose(now, has_paths);
+        let choice = |transport, direction| connected(transport, direction).choose(now);
 
         let outbound = PathDirection::Outbound;
         let inbound = PathDirection::Inbound;
-        assert_eq!(choice(PathTransport::Quic, outbound, true), Choice::Try(vec![Way::Dial, Way::Callback]));
-        assert_eq!(choice(PathTransport::Quic, inbound, true), Choice::Try(vec![Way::Callback, Way::Dial]));
-        assert_eq!(choice(PathTransport::Relay, inbound, true), Choice::Try(vec![Way::Forward]));
-        assert_eq!(choice(PathTransport::Quic, inbound, false), Choice::Try(vec![Way::Dial]));
+        assert_eq!(choice(PathTransport::Quic, outbound), Choice::Try(vec![Way::Dial, Way::Callback]));
+        assert_eq!(choice(PathTransport::Quic, inbound), Choice::Try(vec![Way::Callback, Way::Dial]));
+        assert_eq!(choice(PathTransport::Relay, inbound), Choice::Try(vec![Way::Forward]));
     }
 
     #[test]
@@ -234,19 +234,19 @@ mod tests {
         let mut paths = connected(PathTransport::Quic, PathDirection::Outbound);
         let now = Instant::now();
         paths.failed(now, Way::Dial);
-        assert_eq!(paths.choose(now, true), Choice::Try(vec![Way::Callback]));
-        assert_eq!(paths.choose(now + PAUSE_MIN, true), Choice::Try(vec![Way::Callback, Way::Dial]));
+        assert_eq!(paths.choose(now), Choice::Try(vec![Way::Callback]));
+        assert_eq!(paths.choose(now + PAUSE_MIN), Choice::Try(vec![Way::Callback, Way::Dial]));
 
         paths.failed(now, Way::Callback);
         assert!(paths.lacks_way());
-        assert_eq!(paths.choose(now, true), Choice::None);
-        assert_eq!(paths.choose(now + PAUSE_MIN, true), Choice::Retry(vec![Way::Dial, Way::Callback]));
-        assert_eq!(paths.choose(now + PAUSE_MIN, true), Choice::None);
+        assert_eq!(paths.choose(now), Choice::None);
+        assert_eq!(paths.choose(now + PAUSE_MIN), Choice::Retry(vec![Way::Dial, Way::Callback]));
+        assert_eq!(paths.choose(now + PAUSE_MIN), Choice::None);
 
         paths.succeeded(Way::Dial);
-        assert_eq!(paths.choose(now + PAUSE_MIN, true), Choice::Try(vec![Way::Dial]));
+        assert_eq!(paths.choose(now + PAUSE_MIN), Choice::Try(vec![Way::Dial]));
         paths.stalled(now, Way::Dial);
-        assert_eq!(paths.choose(now + PAUSE_MIN, true), Choice::None);
+        assert_eq!(paths.choose(now + PAUSE_MIN), Choice::None);
     }
 
     #[test]

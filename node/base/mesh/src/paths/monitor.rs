@@ -88,11 +88,6 @@ async fn select(core: &Arc<Core>, link: &Link, selector: &mut Selector) {
 }
 
 async fn measure_tcp(core: &Arc<Core>, link: &Link) -> Option<Measurement> {
-    if !direct::credentials(core, link).await?.has_paths {
-        // Release 0.4.0 takes no part in a trial. That its port responds has to do.
-        return direct::open_by(core, link, Way::Dial, None).await.ok().map(|_| Measurement::default());
-    }
-
     let candidate = Candidate::Direct(Way::Dial);
     let sent = trial::send(core, link, candidate, SHORT_TRIAL);
     let received = trial::request(core, link, candidate, SHORT_TRIAL);

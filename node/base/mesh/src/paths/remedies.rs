@@ -70,20 +70,9 @@ pub(super) fn of(core: &Core, link: &Link) -> Vec<String> {
     remedies
 }
 
-/// What the other member could change, according to a test. `has_paths` is false for release 0.4.0.
-pub(super) fn for_member(region: &str, paths: &[PathTestView], has_paths: bool) -> Option<String> {
+/// What the other member could change, according to a test.
+pub(super) fn for_member(region: &str, paths: &[PathTestView]) -> Option<String> {
     let bulk = paths.iter().find(|path| path.carries_bulk)?;
-    if !has_paths {
-        let cost = if bulk.carries_control && bulk.path.transport != PathTransport::Tcp {
-            ", and its transfers share the connection of the leases"
-        } else {
-            ""
-        };
-        return Some(format!(
-            "{region} runs release 0.4.0 or older, so rates cannot be measured{cost}; ask it to upgrade"
-        ));
-    }
-
     let is_far = bulk.rtt_ms.is_some_and(|rtt_ms| rtt_ms >= FAR_MS as f64);
     let theirs = bulk.peer_congestion_control.as_ref().filter(|name| !name.starts_with("bbr"))?;
     (is_far && bulk.path.transport != PathTransport::Quic)

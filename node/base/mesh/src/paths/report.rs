@@ -71,7 +71,7 @@ impl MeshHandle {
         let region = core.region_name(member);
         let mut remedies = remedies::of(core, &link);
         if is_connected {
-            remedies.extend(remedies::for_member(&region, &paths, has_paths(core, &link).await));
+            remedies.extend(remedies::for_member(&region, &paths));
         }
         Ok(PeerTestView { region, is_connected, paths, remedies })
     }
@@ -153,10 +153,6 @@ async fn probe_all(core: &Core, link: &Link) -> Vec<PathTestView> {
     join_all(core.addresses_of(link.member).into_iter().map(probe)).await
 }
 
-async fn has_paths(core: &Arc<Core>, link: &Link) -> bool {
-    direct::credentials(core, link).await.is_some_and(|credentials| credentials.has_paths)
-}
-
 fn control_rtt_ms(link: &Link) -> Option<f64> {
     link.with_state(|state| state.round_trips.minimum()).map(|rtt| rtt.as_secs_f64() * 1e3)
 }
@@ -166,28 +162,22 @@ async fn test_relay(core: &Arc<Core>, link: &Link, control: &ControlPath) -> Pat
     tested.carries_control = true;
     tested.rtt_ms = control_rtt_ms(link);
 
-    // The path works even if its relay is too old to forward, so a failure here only leaves the rates unknown.
-    if has_paths(core, link).await && measure(core, link, Candidate::Direct(Way::Forward), &mut tested).await.is_ok() {
+    // The path works even if its relay does not forward, so a failure here only leaves the rates unknown.
+    if measure(core, link, Candidate::Direct(Way::Forward), &mut tested).await.is_ok() {
         link.with_paths(|paths| paths.prefer(WorkingWay { way: Way::Forward, is_proxied: false }));
     }
     tested
 }
 
 async fn test_direct(core: &Arc<Core>, link: &Link, control: &ControlPath) -> Vec<PathTestView> {
-    let has_paths = has_paths(core, link).await;
-    let mut paths = vec![test_quic(core, link, control, has_paths).await];
+    let mut paths = vec![test_quic(core, link, control).await];
 
-    let ways = link.with_paths(|paths| paths.ways(has_paths));
+    let ways = link.with_paths(|paths| paths.ways());
     let mut best = None;
     for way in ways {
         let mut working = WorkingWay { way, is_proxied: false };
         let mut tested = untested(way_view(core, control, working));
-        let measured = match has_paths {
-            true => measure(core, link, Candidate::Direct(way), &mut tested).await,
-            false => direct::open_by(core, link, way, None).await.map(|(_, is_proxied)| is_proxied),
-        };
-
-        match measured {
+        match measure(core, link, Candidate::Direct(way), &mut tested).await {
             Ok(is_proxied) => {
                 working.is_proxied = is_proxied;
                 tested.path = way_view(core, control, working);
@@ -214,24 +204,19 @@ async fn test_direct(core: &Arc<Core>, link: &Link, control: &ControlPath) -> Ve
     paths
 }
 
-async fn test_quic(core: &Arc<Core>, link: &Link, control: &ControlPath, has_paths: bool) -> PathTestView {
+async fn test_quic(core: &Arc<Core>, link: &Link, control: &ControlPath) -> PathTestView {
     let carries_control = control.transport == PathTransport::Quic;
     let burst = match control.direction {
         PathDirection::Outbound => udp::measure_member(core, link).await,
-        PathDirection::Inbound if has_paths => trial::request_burst(core, link).await,
-        PathDirection::Inbound => None,
+        PathDirection::Inbound => trial::request_burst(core, link).await,
     };
-    // Without the member's help, only the outbound direction can be tried.
-    let (burst, direction) = match burst {
-        None if !carries_control && !has_paths => (udp::measure_member(core, link).await, PathDirection::Outbound),
-        burst => (burst, control.direction),
-    };
+    let direction = control.direction;
 
     let mut tested = untested(PathView { transport: PathTransport::Quic, direction, relay: None });
     tested.carries_control = carries_control;
     if carries_control {
         link.with_paths(|paths| paths.measured = burst.map(|burst| burst.measurement));
-        if has_paths && let Err(error) = measure(core, link, Candidate::Control, &mut tested).await {
+        if let Err(error) = measure(core, link, Candidate::Control, &mut tested).await {
             tracing::debug!(member = %link.member, %error, "failed to measure the control connection");
         }
         tested.rtt_ms = control_rtt_ms(link);

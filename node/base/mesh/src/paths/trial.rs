@@ -111,7 +111,7 @@ pub(super) async fn send(core: &Arc<Core>, link: &Link, candidate: Candidate, tr
     let header = Purpose::Trial(trial).to_header();
     let (mut stream, is_proxied) = match candidate {
         Candidate::Control => (bulk::open(core, link.member, header).await.map_err(io::Error::other)?, false),
-        Candidate::Direct(way) => direct::open_by(core, link, way, Some(&header)).await?,
+        Candidate::Direct(way) => direct::open_by(core, link, way, &header).await?,
     };
     // Otherwise megabytes would still be sent after the trial, and count as delivered.
     stream.tcp().into_iter().for_each(transport::limit_unsent);

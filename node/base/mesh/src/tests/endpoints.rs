@@ -1,15 +1,12 @@
-//! Typed calls, capabilities and declared gossip topics, also with a peer that lacks the call stream.
+//! Typed calls, the greeting and declared gossip topics.
 
 use super::*;
 use crate::class::Channel;
-use consensus_core::capability::{Capabilities, EXTENSIONS};
 use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 const PEER: MemberId = MemberId(2);
 const REPEAT: Endpoint<Repeat, String> = Endpoint::new("test.repeat").bytes_max(100, 200).timeout(TIMEOUT);
-const TOPIC: Endpoint<Bytes, Bytes> =
-    Endpoint::released("test.topic", Route::Topic(7), Codec::RAW, Codec::RAW).timeout(TIMEOUT);
 
 #[derive(Serialize, Deserialize)]
 struct Repeat {
@@ -23,25 +20,24 @@ async fn repeat(request: Repeat) -> Result<String, String> {
 }
 
 /// Starts member 2, which dials `first`, and waits for the handshake.
-async fn connect(first: &Node, is_old: bool) -> MeshHandle {
+pub(super) async fn connect(first: &Node) -> MeshHandle {
     let config = MeshConfig { me: PEER, federation: first.mesh.core.federation, settings: settings(&[TCP]) };
-    let channels = Channel::all().filter(|channel| !is_old || *channel != Channel::Calls).collect();
-    let mesh = Mesh::start_with(&seed(2), config, first.mesh.core.handlers.clone(), channels).await.unwrap();
+    let mesh = Mesh::start(&seed(2), config, first.mesh.core.handlers.clone()).await.unwrap();
     let roster = vec![entry(1, first), RosterEntry { addresses: Vec::new(), ..entry(2, first) }];
     first.mesh.set_roster(roster.clone());
     mesh.set_roster(roster);
-    within(first.mesh.watch_capabilities().wait_for(|known| known.contains_key(&PEER))).await.unwrap();
+    within(first.mesh.watch_greeted().wait_for(|known| known.contains_key(&PEER))).await.unwrap();
     mesh
 }
 
 #[tokio::test]
-async fn calls_are_bounded_and_a_starting_node_is_not_an_old_one() {
+async fn calls_are_bounded_and_a_starting_node_says_so() {
     let first = start(1, TCP).await;
-    let second = connect(&first, false).await;
+    let second = connect(&first).await;
     let call = async |text: &[u8], times| first.mesh.call(REPEAT, PEER, &Repeat { text: text.to_vec(), times }).await;
-    assert!(matches!(call(b"a", 1).await, Err(CallError::Refused { .. })));
+    assert!(call(b"a", 1).await.unwrap_err().to_string().ends_with("the node is starting"));
     second.finish_start();
-    assert!(matches!(call(b"a", 1).await, Err(CallError::Unsupported { .. })));
+    assert!(call(b"a", 1).await.unwrap_err().to_string().ends_with("does not serve the test.repeat request"));
     second.serve(REPEAT, (), |(), _, request| repeat(request));
     assert_eq!(call(b"ab", 2).await.unwrap(), "abab");
     assert!(matches!(call(b"\xff", 1).await, Err(CallError::Refused { message, .. }) if message == "not text"));
@@ -71,29 +67,12 @@ async fn unknown_fields_are_skipped_and_damaged_calls_refused() {
 }
 
 #[tokio::test]
-async fn capabilities_and_routes_follow_an_upgrade_and_a_downgrade() {
-    let mut first = start(1, TCP).await;
-    let mesh = first.mesh.clone();
-    let on_registry = || mesh.stats().classes[StreamClass::Registry.index()].frames_out;
-    for is_old in [true, false, true] {
-        timing::until!(first.mesh.capabilities(PEER).is_none(), "the capabilities are unknown");
-        let second = connect(&first, is_old).await;
-        let expected = if is_old { Capabilities::default() } else { Capabilities::current() };
-        assert_eq!(first.mesh.capabilities(PEER), Some(expected));
-        let response = first.mesh.call(REPEAT, PEER, &Repeat { text: Vec::new(), times: 0 }).await;
-        assert_eq!(matches!(response, Err(CallError::Unsupported { .. })), is_old, "{response:?}");
-
-        let request = Bytes::from_static(b"x");
-        assert_eq!(first.mesh.call(TOPIC, PEER, &request).await.unwrap(), "\x07x", "the class's handler echoes it");
-        second.serve(TOPIC, (), |(), _, request| async { Ok(request) });
-        let before = on_registry();
-        assert_eq!(first.mesh.call(TOPIC, PEER, &request).await.unwrap(), "x");
-        assert_eq!(on_registry() - before, u64::from(is_old));
-
-        for (frame, present) in [("dropped", is_old), ("sent", !is_old)] {
-            mesh.send_if(PEER, StreamClass::Custody, frame.into(), EXTENSIONS, present).unwrap();
-        }
-        assert_eq!(within(first.frames.recv()).await.unwrap().2, "sent");
+async fn a_greeting_lasts_as_long_as_its_connection() {
+    let first = start(1, TCP).await;
+    for _ in 0..2 {
+        timing::until!(!first.mesh.is_greeted(PEER), "the release is unknown");
+        let second = connect(&first).await;
+        assert_eq!(first.mesh.watch_greeted().borrow().get(&PEER), Some(&Release::CURRENT));
         second.stop().await;
     }
 }
@@ -102,7 +81,7 @@ async fn capabilities_and_routes_follow_an_upgrade_and_a_downgrade() {
 async fn a_broadcast_is_served_in_order_and_gets_no_response() {
     const NUMBER: Endpoint<u8, ()> = Endpoint::new("test.number");
     let (first, (sender, mut received)) = (start(1, TCP).await, mpsc::unbounded_channel());
-    let second = connect(&first, false).await;
+    let second = connect(&first).await;
     second.serve(NUMBER, sender, |sender, from, number| async move {
         sender.send((from, number)).map_err(|it| it.to_string())
     });
@@ -122,7 +101,7 @@ async fn soft_state_is_sent_again_after_a_change_and_a_restart() {
     let mesh = first.mesh.clone();
     tokio::spawn(async move { mesh.keep_updated(STATE, Duration::from_millis(5), || Some(*current.borrow())).await });
     for round in 0..2 {
-        let (second, (sender, mut received)) = (connect(&first, false).await, mpsc::unbounded_channel());
+        let (second, (sender, mut received)) = (connect(&first).await, mpsc::unbounded_channel());
         second.serve(STATE, sender, |sender, _, value| async move { sender.send(value).map_err(|it| it.to_string()) });
         while within(received.recv()).await.unwrap() != round {}
         state.send_replace(round + 1);
@@ -135,7 +114,7 @@ async fn soft_state_is_sent_again_after_a_change_and_a_restart() {
 async fn a_topic_can_be_joined_after_connecting() {
     const NEWS: GossipTopic = GossipTopic::new("/test/news", 4, (100, 100));
     let mut first = start(1, TCP).await;
-    let second = connect(&first, false).await;
+    let second = connect(&first).await;
     let recorder = handlers::BuiltInTopic(Topic::Votes, first.mesh.core.handlers.gossip.clone());
     first.mesh.subscribe(NEWS, Arc::new(recorder));
     assert!(second.gossip(NEWS, "large".into()).is_err());

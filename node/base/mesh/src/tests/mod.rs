@@ -7,6 +7,7 @@ mod gossip;
 mod paths;
 mod pings;
 mod relays;
+mod retired;
 mod streams;
 
 use super::*;
@@ -146,8 +147,13 @@ async fn try_start_with(member: u64, settings: MeshSettings, federation: Federat
     for class in StreamClass::FRAMED {
         served.insert(class, recorder.clone());
     }
-    let handlers =
-        Handlers { frames: served, bulk: Some(recorder.clone()), gossip: Some(recorder.clone()), join: Some(recorder) };
+    let handlers = Handlers {
+        frames: served,
+        bulk: Some(recorder.clone()),
+        gossip: Some(recorder.clone()),
+        join: Some(recorder),
+        retired: retired::RETIRED,
+    };
     let config = MeshConfig { me: MemberId(member), federation, settings };
     let mesh = Mesh::start(&seed(member), config, handlers).await?;
     Ok(Node { mesh, frames: frames_in, gossip: gossip_in, release })

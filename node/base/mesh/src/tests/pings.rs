@@ -1,4 +1,4 @@
-//! Pings with a peer that uses libp2p's own behaviour, as releases before 0.3.0 do, and with ones that never respond.
+//! Pings with a peer that uses libp2p's own behaviour, and with ones that never respond.
 
 use super::*;
 use libp2p::ping;

@@ -37,7 +37,7 @@ pub(super) async fn routed(nodes: &[Node], relay: Option<MemberId>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_relay_takes_over_and_a_direct_connection_replaces_both() {
-    // Member 3 does not relay, like a node of release 0.1.0.
+    // Member 3 does not relay.
     let nodes = apart(TCP, &[(true, true), (true, true), (false, false), (true, true), (true, true)]).await;
     let (four, five) = (Some(MemberId(4)), Some(MemberId(5)));
     timing::until!([Some(four), Some(five)].contains(&route(&nodes[0], 2)), "relayed");
