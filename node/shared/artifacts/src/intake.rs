@@ -1,6 +1,6 @@
 //! Adds artifacts to the store from a stream, memory or a file, enforcing size and free-space limits.
 
-use crate::draft::{Draft, Stored};
+use crate::draft::Stored;
 use crate::error::PutError;
 use crate::layout::{Layout, Summary};
 use crate::objects::{Hold, THREADS, if_found, remove_file, sync_path};
@@ -236,9 +236,7 @@ impl Intake {
         if self.size_bytes < CHUNKED_BYTES_MIN {
             drop(self.sink.space);
             store.check_space_for(self.size_bytes)?;
-            let mut draft = Draft::begin(store, store.draft_path("draft"))?;
-            draft.write(&self.start, u64::MAX)?;
-            return draft.finish(store, expected);
+            return store.put_whole(&self.start, expected);
         }
 
         let found = self.hasher.finish();

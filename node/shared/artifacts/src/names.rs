@@ -23,8 +23,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The first ring version in which every member can store and fetch files under list names.
-const LIST_NAMES_FROM: u32 = 8;
 /// How long a request waits for a file to be hashed. The hashing goes on, so a repeated request succeeds.
 pub const REQUEST_WAIT: Duration = Duration::from_secs(5);
 pub(crate) const DOWNLOAD_WAIT: Duration = Duration::from_secs(24 * 3600);
@@ -49,31 +47,16 @@ impl ArtifactStore {
     }
 }
 
+/// Checks the parameter `sha256` of an upload of `size_bytes`.
+pub(crate) fn parse_stated_sha256(text: &str, size_bytes: u64) -> Result<ContentDigest, ApiError> {
+    let refused = |why: String| ApiError::parameter("sha256", why);
+    if size_bytes < CHUNKED_BYTES_MIN {
+        return Err(refused(format!("only content of at least {CHUNKED_BYTES_MIN} bytes has a list name")));
+    }
+    text.parse().map_err(|error: cpi::ids::ParseIdError| refused(error.to_string()))
+}
+
 impl ProjectArtifacts {
-    /// Takes uploads under list names once `ring_version` allows them.
-    #[must_use]
-    pub fn in_federation(self, ring_version: impl Fn() -> u32 + Send + Sync + 'static) -> Self {
-        Self { ring_version: Some(Arc::new(ring_version)), ..self }
-    }
-
-    pub(crate) fn takes_list_names(&self) -> bool {
-        self.ring_version.as_ref().is_some_and(|ring_version| ring_version() >= LIST_NAMES_FROM)
-    }
-
-    /// Checks the parameter `sha256` of an upload of `size_bytes`.
-    pub(crate) fn parse_stated_sha256(&self, text: &str, size_bytes: u64) -> Result<ContentDigest, ApiError> {
-        let refused = |why: String| ApiError::parameter("sha256", why);
-        if !self.takes_list_names() {
-            return Err(refused(format!(
-                "list names need ring version {LIST_NAMES_FROM}; upload it under its SHA-256"
-            )));
-        }
-        if size_bytes < CHUNKED_BYTES_MIN {
-            return Err(refused(format!("only content of at least {CHUNKED_BYTES_MIN} bytes has a list name")));
-        }
-        text.parse().map_err(|error: cpi::ids::ParseIdError| refused(error.to_string()))
-    }
-
     /// Records what `name` would be called without list names. Durable on return.
     pub async fn note_sha256_name(&self, name: ContentDigest, sha256: ContentDigest) -> Result<(), ApiError> {
         if self.sha256_name(&name)? == Some(sha256) {

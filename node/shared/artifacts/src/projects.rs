@@ -20,8 +20,6 @@ pub struct ProjectArtifacts {
     pub(crate) store: ArtifactStore,
     pub(crate) records: Records,
     pub(crate) sessions: std::sync::Arc<crate::chunked::upload::Sessions>,
-    /// Returns the federation's ring version.
-    pub(crate) ring_version: Option<std::sync::Arc<dyn Fn() -> u32 + Send + Sync>>,
 }
 
 pub(crate) fn failed(error: StoreError) -> ApiError {
@@ -31,7 +29,7 @@ pub(crate) fn failed(error: StoreError) -> ApiError {
 impl ProjectArtifacts {
     /// Creates the service.
     pub fn new(store: ArtifactStore, records: Records) -> Self {
-        Self { store, records, sessions: Default::default(), ring_version: None }
+        Self { store, records, sessions: Default::default() }
     }
 
     /// Whether `project` has uploaded this content.

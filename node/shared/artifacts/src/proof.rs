@@ -68,8 +68,8 @@ impl ArtifactFetcher {
     }
 }
 
-/// Whether the artifact is stored here and `member` proves that it has it too. False after any failure, and for an older
-/// release, which closes the stream; the caller then transfers the content.
+/// Whether the artifact is stored here and `member` proves that it has it too. False after any failure; the caller
+/// then transfers the content.
 async fn is_proved(
     store: &ArtifactStore,
     opener: &dyn StreamOpener,

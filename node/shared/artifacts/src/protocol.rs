@@ -1,5 +1,8 @@
-//! Wire protocol for artifact transfers: a request header, a 9-byte response, then the remaining content. After a large
-//! transfer the receiver sends back one byte so the sender can time it; neither side depends on that byte.
+//! Wire protocol for artifact transfers: a request header, a 9-byte [`Answer`], and then what was requested.
+//!
+//! Every transfer begins with [`Chunked::List`]. A large artifact's response has its chunk list or manifest, and the
+//! receiver requests the chunks that it lacks. A small artifact's digest and size are all that a list would say, so its
+//! response has the bytes instead.
 
 use adapter_files::store::{ReadError, ReadFault};
 use consensus_base::codec;
@@ -9,14 +12,14 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// Header prefix that distinguishes artifact streams from other bulk streams.
-pub(super) const TAG: &[u8] = b"artifact";
-/// Header prefix of a `TransferAck`. Older releases read it as a request of an unknown version and drop it.
+const TAG: &[u8] = b"artifact";
+/// Header prefix of a `TransferAck`.
 const RECEIPT_TAG: &[u8] = b"artifact-kept";
-/// Header prefix of a [`Check`]. Older releases drop it likewise.
+/// Header prefix of a [`Check`].
 const CHECK_TAG: &[u8] = b"artifact-check";
-/// Header prefix of a [`DeletionNotice`]. Older releases drop it likewise.
+/// Header prefix of a [`DeletionNotice`].
 const DELETION_TAG: &[u8] = b"artifact-deleted";
-/// Header prefix of a [`Chunked`] request. Older releases drop it likewise.
+/// Header prefix of a [`Chunked`] request.
 const CHUNKED_TAG: &[u8] = b"artifact-chunks";
 const VERSION: u8 = 1;
 const HEADER_BYTES_MAX: usize = 256;
@@ -37,29 +40,7 @@ pub fn is_artifact_header(header: &[u8]) -> bool {
     header.starts_with(TAG)
 }
 
-/// Request for an artifact, starting at `offset`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Ask {
-    /// The task that authorizes the request.
-    pub task: TaskId,
-    pub digest: ContentDigest,
-    /// Number of bytes that the requester already has.
-    pub offset: u64,
-}
-
-impl Ask {
-    pub fn to_header(self) -> bytes::Bytes {
-        let mut header = TAG.to_vec();
-        header.extend(codec::encode(VERSION, &self).expect("an ask has only plain fields"));
-        header.into()
-    }
-
-    pub fn from_header(header: &[u8]) -> Result<Self, codec::CodecError> {
-        codec::decode(VERSION, header.strip_prefix(TAG).unwrap_or_default(), HEADER_BYTES_MAX)
-    }
-}
-
-/// A request about an artifact that transfers no content. It is authorized like an [`Ask`].
+/// A request about an artifact that transfers no content. It is authorized like a [`Chunked`] request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Check {
     /// Asks the peer to prove that it has the artifact. The response is an [`Answer`] and, after `Here`, a 32-byte
@@ -94,19 +75,15 @@ impl Check {
     }
 }
 
-/// A request of a chunked transfer. It is authorized like an [`Ask`], and the response begins with an [`Answer`].
+/// A request of a transfer, which `task` authorizes. The response begins with an [`Answer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Chunked {
-    /// `Here` is followed by any number of [`LIST_PENDING`], and then by [`LIST_ABSENT`], [`LIST_FOLLOWS`] or
-    /// [`NAMING_LIST_FOLLOWS`].
-    List { task: TaskId, digest: ContentDigest },
-    /// After `Here` the requester sends ranges, each as a 64-bit offset and a 32-bit length, and gets their bytes.
+    /// `Here` is followed by any number of [`LIST_PENDING`], and then by one of the other codes below. `offset` is how
+    /// much of a small artifact the requester has from an interrupted response.
+    List { task: TaskId, digest: ContentDigest, offset: u64 },
+    /// After `Here` the requester sends ranges, each as a 64-bit offset and a 32-bit length, and gets their bytes. In a
+    /// folder that is named by its manifest, they lie within its distinct chunks, end to end.
     Ranges { task: TaskId, digest: ContentDigest },
-    /// Like `List`, for a folder that is named by its manifest, and therefore has no list. Its salt and its manifest take
-    /// the list's place.
-    Manifest { task: TaskId, digest: ContentDigest },
-    /// Like `Ranges`, within the distinct chunks of such a folder, end to end.
-    FolderRanges { task: TaskId, digest: ContentDigest },
 }
 
 /// The list is being computed.
@@ -114,10 +91,13 @@ pub(super) const LIST_PENDING: u8 = 0;
 /// Then come a byte with the most streams that are of use, 32 bytes that stand for the task's project or are zero, the
 /// list's 64-bit length, and the list.
 pub(super) const LIST_FOLLOWS: u8 = 1;
-/// The artifact travels whole, or by its manifest.
-pub(super) const LIST_ABSENT: u8 = 2;
+/// Then come the bytes of a small artifact, from the requested offset. After [`TIMED_BYTES_MIN`] or more, the receiver
+/// sends back one byte so that the sender can time the transfer; neither side depends on that byte.
+pub(super) const BYTES_FOLLOW: u8 = 2;
 /// Like [`LIST_FOLLOWS`], for a file under its list name. The list begins with the stated SHA-256.
 pub(super) const NAMING_LIST_FOLLOWS: u8 = 3;
+/// Like [`LIST_FOLLOWS`], for a folder that is named by its manifest. Its salt and its manifest take the list's place.
+pub(super) const MANIFEST_FOLLOWS: u8 = 4;
 
 impl Chunked {
     pub fn to_header(self) -> bytes::Bytes {
@@ -161,7 +141,7 @@ impl DeletionNotice {
 /// Response header: a status byte and a big-endian 64-bit size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// The artifact's total size. Its bytes follow, from the requested offset.
+    /// The artifact's total size.
     Here { size_bytes: u64 },
     /// The artifact is not stored here.
     Missing,
@@ -169,7 +149,7 @@ pub(super) enum Answer {
     Denied,
 }
 
-/// The status of a member whose store is unavailable. Earlier releases do not know it, and retry as after a broken stream.
+/// The status of a member whose store is unavailable.
 const UNAVAILABLE: u8 = 3;
 
 impl Answer {
@@ -228,7 +208,6 @@ async fn a_peer_learns_whether_a_copy_is_unavailable_or_lost() {
 
 #[test]
 fn golden_messages() {
-    golden::binary::<Ask>("messages/artifact-ask", VERSION);
     golden::binary::<Check>("messages/artifact-check", VERSION);
     golden::binary::<Chunked>("messages/artifact-chunks", VERSION);
     let (ack, deletion) = (TransferAck(TaskId([1; 16])).to_header(), DeletionNotice(TaskId([2; 16])).to_header());

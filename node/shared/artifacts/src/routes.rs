@@ -153,9 +153,8 @@ async fn missing_with_naming(
     caller: Caller,
     digests: Json<DigestList>,
 ) -> Result<Json<MissingWithNaming>, ApiError> {
-    let takes_list_names = state.extension::<ProjectArtifacts>().is_some_and(|it| it.takes_list_names());
     let Json(artifacts) = missing(State(state), caller, digests).await?;
-    Ok(Json(MissingWithNaming { artifacts, takes_list_names }))
+    Ok(Json(MissingWithNaming { artifacts, takes_list_names: true }))
 }
 
 /// Checks whether an artifact is stored and returns its size.

@@ -1,7 +1,7 @@
 //! The server side of transfers: sends an artifact to a member that takes part in a task that pins it.
 
 use crate::pins::PinOwner;
-use crate::protocol::{Answer, Ask, Check, Chunked, DeletionNotice, TIMED_BYTES_MIN, Transfer, TransferAck};
+use crate::protocol::{Answer, Check, Chunked, DeletionNotice, Transfer, TransferAck};
 use crate::store::ArtifactStore;
 use adapter_contract::contract::RunKey;
 use async_trait::async_trait;
@@ -10,12 +10,7 @@ use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_mesh::{BulkHandler, BulkStream};
 use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::time::Instant;
-
-/// How long the acknowledgement of a transfer is awaited.
-const STALL: Duration = Duration::from_secs(60);
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 type TakesPart = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
 type Decides = dyn Fn(MemberId, RunKey) -> bool + Send + Sync;
@@ -114,26 +109,13 @@ impl ArtifactServer {
             }
             return;
         }
-        if let Some(request) = Chunked::from_header(header) {
-            if let Err(error) = self.serve_chunked(from, request, &mut stream).await {
-                tracing::debug!(member = %from, %error, "chunk stream interrupted");
-            }
+
+        let Some(request) = Chunked::from_header(header) else {
+            tracing::warn!(member = %from, "dropped artifact stream with an invalid header");
             return;
-        }
-        let ask = match Ask::from_header(header) {
-            Ok(ask) => ask,
-            Err(error) => {
-                tracing::warn!(member = %from, %error, "dropped artifact stream with an invalid header");
-                return;
-            }
         };
-        match self.send(from, ask, &mut stream).await {
-            Ok(sent_bytes) => {
-                tracing::debug!(member = %from, digest = %ask.digest, ask.offset, sent_bytes, "artifact served");
-            }
-            Err(error) => {
-                tracing::debug!(member = %from, digest = %ask.digest, ask.offset, %error, "artifact stream interrupted");
-            }
+        if let Err(error) = self.serve_chunked(from, request, &mut stream).await {
+            tracing::debug!(member = %from, ?request, %error, "artifact stream interrupted");
         }
     }
 
@@ -190,55 +172,6 @@ impl ArtifactServer {
             Check::Prove { .. } | Check::Vouch { .. } => Answer::Denied.write(stream).await?,
         }
         stream.shutdown().await
-    }
-
-    /// Also reads the first piece, so that a receiver that resumes after a failed read learns its cause.
-    async fn open_at(&self, ask: Ask) -> std::io::Result<Option<(crate::Content, Option<Bytes>)>> {
-        let Some(mut content) = self.store.open_content(&ask.digest).await? else { return Ok(None) };
-        content.skip_to(ask.offset);
-        let first = content.read().await?;
-        Ok(Some((content, first)))
-    }
-
-    async fn send(
-        &self,
-        from: MemberId,
-        ask: Ask,
-        stream: &mut (impl AsyncRead + AsyncWrite + Unpin + Send),
-    ) -> std::io::Result<u64> {
-        let allowed = self.allows(from, ask.task, ask.digest).await?;
-        let opened = match if allowed { self.open_at(ask).await } else { Ok(None) } {
-            Ok(opened) => opened,
-            Err(error) => {
-                self.store.note_failure(&ask.digest, &error);
-                return Answer::write_failure(&error, stream).await.map(|()| 0);
-            }
-        };
-        let Some((mut content, mut next)) = opened else {
-            if !allowed {
-                tracing::warn!(member = %from, task_id = %ask.task, digest = %ask.digest, "denied unauthorized artifact request");
-            }
-            let response = if allowed { Answer::Missing } else { Answer::Denied };
-            response.write(stream).await?;
-            stream.shutdown().await?;
-            return Ok(0);
-        };
-        Answer::Here { size_bytes: content.size_bytes() }.write(stream).await?;
-        let run = self.run_with(ask.task, ask.digest).await?;
-        let (mut sent, begun, limits) = (0, Instant::now(), self.store.limits());
-        while let Some(piece) = next {
-            limits.send.write(stream, &piece).await?;
-            sent += piece.len() as u64;
-            self.store.note_sent(ask.task, piece.len() as u64);
-            run.into_iter().for_each(|run| (self.note_egress)(run, piece.len() as u64));
-            next = content.read().await.inspect_err(|error| self.store.note_failure(&ask.digest, error))?;
-        }
-        stream.shutdown().await?;
-        // The data may still be buffered, so only the receiver's acknowledgement marks the end of the transfer.
-        if sent >= TIMED_BYTES_MIN && matches!(tokio::time::timeout(STALL, stream.read_u8()).await, Ok(Ok(_))) {
-            (self.note_transfer)(from, Transfer { bytes: sent, took: begun.elapsed() });
-        }
-        Ok(sent)
     }
 }
 

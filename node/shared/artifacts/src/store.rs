@@ -183,13 +183,13 @@ impl ArtifactStore {
         Ok(())
     }
 
-    /// Keeps the transfers that can be resumed. Removes drafts, and the partial files of releases without encryption.
+    /// Keeps the journals of the transfers that can be resumed, and removes all other incomplete files.
     fn load_partials(&self) -> io::Result<()> {
         for entry in std::fs::read_dir(self.root().join("partial"))? {
             let path = entry?.path();
             if has_extension(&path, JOURNAL) {
                 self.journal(path);
-            } else if !has_extension(&path, SEALED) {
+            } else {
                 std::fs::remove_file(path)?;
             }
         }
@@ -280,11 +280,6 @@ impl ArtifactStore {
     pub(super) fn plain_path(&self, digest: &ContentDigest) -> PathBuf {
         let hex = digest.hex();
         self.inner.root.join("sha256").join(&hex[..2]).join(&hex)
-    }
-
-    /// Path of an incomplete transfer. Each sender has its own, so that none can complete what another began.
-    pub(super) fn partial_path(&self, from: MemberId, digest: &ContentDigest) -> PathBuf {
-        self.inner.root.join("partial").join(format!("{}-{from}.{SEALED}", digest.hex()))
     }
 
     /// The files that an artifact may have.

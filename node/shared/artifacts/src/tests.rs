@@ -11,15 +11,13 @@ mod possession;
 mod room;
 
 use super::*;
-use crate::draft::Draft;
-use crate::protocol::{Answer, Ask};
+use crate::protocol::{Answer, BYTES_FOLLOW, Chunked};
 use adapter_contract::contract::RunKey;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, Epoch, Fence, MemberId, TaskId};
 use futures::TryStreamExt as _;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
@@ -46,11 +44,9 @@ fn noise(seed: u64, length: usize) -> Vec<u8> {
     bytes
 }
 
-/// Stores `bytes` as one file, as earlier releases did.
+/// Stores `bytes` as one file, whatever their size.
 fn put_whole(store: &ArtifactStore, bytes: &[u8]) -> ContentDigest {
-    let mut draft = Draft::begin(store, store.draft_path("draft")).unwrap();
-    draft.write(bytes, u64::MAX).unwrap();
-    draft.finish(store, None).unwrap().digest
+    store.put_whole(bytes, None).unwrap().digest
 }
 
 /// The files in `objects/`.
@@ -93,6 +89,7 @@ impl StreamOpener for Peer {
         if self.lie {
             tokio::spawn(async move {
                 let _ = Answer::Here { size_bytes: 5 }.write(&mut theirs).await;
+                let _ = theirs.write_u8(BYTES_FOLLOW).await;
                 let _ = theirs.write_all(b"wrong").await;
             });
         } else if let (Some(bytes), true) = (self.break_after, number < 3) {
@@ -223,7 +220,7 @@ async fn an_interrupted_fetch_resumes() {
     let bytes = content(1_000_000);
     let digest = there.put_bytes(bytes.clone()).await.unwrap().digest;
     there.pin(PinOwner::Task(TASK), [digest], [HERE]).unwrap();
-    let peer = peer(&there, Some(200_009), false);
+    let peer = peer(&there, Some(200_010), false);
     let fetcher = ArtifactFetcher::new(HERE, here.clone(), Arc::clone(&peer) as Arc<dyn StreamOpener>);
     // Concurrent fetches of one artifact share a transfer.
     let (one, two) = tokio::join!(fetcher.fetch(THERE, TASK, digest, MAX), fetcher.fetch(THERE, TASK, digest, MAX));
@@ -273,54 +270,56 @@ async fn a_lying_peer_leaves_nothing_behind() {
 
 #[test]
 fn headers_of_others_are_refused() {
-    let header = Ask { task: TASK, digest: ContentDigest::of(b""), offset: 5 }.to_header();
+    let header = Chunked::List { task: TASK, digest: ContentDigest::of(b""), offset: 5 }.to_header();
     assert!(is_artifact_header(&header));
-    assert!(Ask::from_header(&header).is_ok());
+    assert!(Chunked::from_header(&header).is_some());
     for cut in 0..header.len() {
-        assert!(Ask::from_header(&header[..cut]).is_err(), "{cut}");
+        assert!(Chunked::from_header(&header[..cut]).is_none(), "{cut}");
     }
     assert!(!is_artifact_header(b"snapshot"));
 }
 
-#[test]
-fn a_partial_fetch_is_resumed_after_a_restart() {
+#[tokio::test]
+async fn a_small_artifact_arrives_in_the_first_response() {
     let dir = tempfile::tempdir().unwrap();
-    let bytes = content(500_000);
-    let digest = ContentDigest::of(&bytes);
-    let resume = |store: &ArtifactStore| {
-        let turn = Arc::new(tokio::sync::Mutex::new(())).try_lock_owned().unwrap();
-        Draft::resume(store, THERE, &digest, Arc::new(turn)).unwrap()
-    };
-    let mut draft = resume(&store(&dir, "a"));
-    draft.write(&bytes[..300_000], MAX).unwrap();
-    drop(draft);
-    let kept = store(&dir, "a");
-    let whole = std::fs::read(kept.partial_path(THERE, &digest)).unwrap();
-    assert!(!whole.windows(16).any(|window| window == &bytes[..16]), "it can be read in the file");
-    // Torn by a crash: the last piece must not be encrypted again with different bytes.
-    std::fs::write(kept.partial_path(THERE, &digest), &whole[..whole.len() - 1]).unwrap();
-    let torn = std::fs::File::open(kept.partial_path(THERE, &digest)).unwrap();
-    torn.set_permissions(std::fs::Permissions::from_mode(0o400)).unwrap();
-    assert_eq!(resume(&kept).size_bytes(), 0);
-    assert_eq!(torn.metadata().unwrap().len(), whole.len() as u64 - 1, "it may be read-only: another takes its place");
-    assert_eq!(files(&dir, "a"), 0, "nothing came of it");
-    std::fs::write(kept.partial_path(THERE, &digest), &whole).unwrap();
-    let mut draft = resume(&kept);
-    assert_eq!(draft.size_bytes(), 2 * (128 << 10), "two whole pieces");
-    draft.write(&bytes[2 * (128 << 10)..], MAX).unwrap();
-    assert_eq!(draft.finish(&kept, Some(digest)).unwrap(), Stored { digest, size_bytes: 500_000 });
-    assert_eq!((kept.size(&digest), files(&dir, "a")), (Some(500_000), 0));
+    let there = store(&dir, "there");
+    let here = store(&dir, "here");
+
+    for length in [0, 1, 128 << 10, 2 << 20] {
+        let digest = there.put_bytes(content(length)).await.unwrap().digest;
+        there.pin(PinOwner::Task(TASK), [digest], [HERE]).unwrap();
+        let peer = peer(&there, None, false);
+        let fetcher = ArtifactFetcher::new(HERE, here.clone(), Arc::clone(&peer) as Arc<dyn StreamOpener>);
+
+        let transfer = fetcher.fetch(THERE, TASK, digest, length as u64).await.unwrap();
+
+        assert_eq!((transfer.bytes, peer.streams.load(Ordering::SeqCst)), (length as u64, 1));
+        assert_eq!(read(&here, &digest).await, content(length));
+        assert!(here.path(&digest).exists(), "it is stored as one file");
+    }
+}
+
+#[test]
+fn a_partial_file_without_a_journal_is_removed_at_startup() {
+    let dir = tempfile::tempdir().unwrap();
+    let name = format!("{}-{THERE}.sealed", ContentDigest::of(b"long").hex());
+    std::fs::write(store(&dir, "a").root().join("partial").join(name), "some of it").unwrap();
+
+    store(&dir, "a");
+
+    assert_eq!(files(&dir, "a"), 0);
 }
 
 #[test]
 fn a_failed_write_leaves_no_partial_file() {
     let dir = tempfile::tempdir().unwrap();
     let kept = store(&dir, "a");
-    let turn = Arc::new(tokio::sync::Mutex::new(())).try_lock_owned().unwrap();
-    let mut draft = Draft::resume(&kept, THERE, &ContentDigest::of(b"long"), Arc::new(turn)).unwrap();
-    draft.write(&content(300_000), MAX).unwrap();
-    assert!(matches!(draft.write(&content(1), 300_000), Err(PutError::TooLarge { .. })));
-    drop(draft);
+    let bytes = content(300_000);
+    // A file is in the place of its folder.
+    std::fs::write(kept.path(&ContentDigest::of(&bytes)).parent().unwrap(), "").unwrap();
+
+    kept.put_whole(&bytes, None).unwrap_err();
+
     assert_eq!(files(&dir, "a"), 0);
 }
 
@@ -444,7 +443,7 @@ async fn a_transfer_is_timed_until_it_has_arrived_and_not_until_it_is_buffered()
     let (note, noted) = std::sync::mpsc::channel();
     let server =
         ArtifactServer::new(there, |_, _| false).noting_transfers(move |to, sent| note.send((to, sent)).unwrap());
-    let (header, took) = (Ask { task: TASK, digest, offset: 1 << 20 }.to_header(), Duration::from_secs(5));
+    let (header, took) = (Chunked::List { task: TASK, digest, offset: 1 << 20 }.to_header(), Duration::from_secs(5));
     for arrives in [true, false] {
         let (mut ours, theirs) = tokio::io::duplex(4 << 20);
         let taking = async move {

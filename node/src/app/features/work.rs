@@ -107,10 +107,8 @@ pub(super) async fn artifacts(app: &mut App) -> anyhow::Result<()> {
     app.late.bulk.set(placement.bulk.clone());
     app.services.artifacts = Some(placement.artifacts.clone());
 
-    let registry = app.registry.clone();
-    let ring_version = move || registry.reader().summary().map_or(0, |summary| summary.ring_version);
     let uploads = ProjectArtifacts::new(placement.artifacts.store.clone(), app.records.clone());
-    let uploads = app.provide(uploads.in_federation(ring_version));
+    let uploads = app.provide(uploads);
     background::every("upload_owners", storage::COLLECT_EVERY, &app.stop, uploads, storage::prune_uploads);
     Ok(())
 }

@@ -5,8 +5,8 @@ use super::hashing::BackgroundHasher;
 use super::lists::Scope;
 use super::partial::{JOURNAL, Journal};
 use super::plan::{Place, Plan};
-use crate::draft::DraftLock;
 use crate::error::PutError;
+use crate::fetch::TransferLock;
 use crate::layout::{Layout, Name};
 use crate::objects::{Loan, ObjectId, THREADS, is_chunk_lost};
 use crate::plain::PlainCopy;
@@ -33,7 +33,7 @@ pub(crate) struct Receiver<'a> {
     pub task: Option<TaskId>,
     /// Which of those the sender is entitled to.
     pub may_reuse: &'a dyn Fn(&ContentDigest) -> bool,
-    pub turn: Option<DraftLock>,
+    pub turn: Option<TransferLock>,
     /// Unless it is [`Name::Content`], the caller has checked the list against it.
     pub name: Name,
 }
@@ -75,7 +75,7 @@ pub(crate) struct Assembly {
     /// The index and offset of the next chunk.
     pub next: usize,
     pub offset: u64,
-    _turn: Option<DraftLock>,
+    _turn: Option<TransferLock>,
 }
 
 impl Assembly {

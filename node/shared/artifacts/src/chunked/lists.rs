@@ -11,7 +11,7 @@
 
 use crate::store::{ArtifactStore, digest_at};
 use crate::upkeep::Proceed;
-use adapter_files::chunks::{ChunkList, Chunker};
+use adapter_files::chunks::{CHUNK_BYTES_MAX, ChunkList, Chunker};
 use adapter_files::store::encode_chunks;
 use cpi::ids::{ContentDigest, TaskId};
 use node_storage::encrypted::cipher::{PIECE_BYTES, Seal};
@@ -20,6 +20,9 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+
+/// Larger content is cut into the longest chunks, because its list might otherwise exceed [`ChunkList::bytes_max`].
+const COARSE_BYTES_MIN: u64 = 4 << 40;
 
 type ProjectOf = dyn Fn(TaskId) -> Option<String> + Send + Sync;
 
@@ -77,10 +80,15 @@ impl ArtifactStore {
 
     /// Reads an artifact's list, or computes it, which reads the whole artifact. Blocking.
     pub(crate) fn list_of(&self, digest: &ContentDigest, proceed: Proceed<'_>) -> io::Result<ChunkList> {
-        if let Some(list) = self.known_list(digest) {
+        let size_bytes = self.size(digest).ok_or(io::ErrorKind::NotFound)?;
+        let is_accepted = |list: &ChunkList| list.as_bytes().len() as u64 <= ChunkList::bytes_max(size_bytes);
+        if let Some(list) = self.known_list(digest).filter(is_accepted) {
             return Ok(list);
         }
-        let (source, mut chunker) = (self.source(digest)?.ok_or(io::ErrorKind::NotFound)?, Chunker::default());
+
+        let source = self.source(digest)?.ok_or(io::ErrorKind::NotFound)?;
+        let mut chunker =
+            if size_bytes < COARSE_BYTES_MIN { Chunker::default() } else { Chunker::with_average(CHUNK_BYTES_MAX) };
         for at in (0..source.size_bytes()).step_by(PIECE_BYTES as usize) {
             proceed()?;
             chunker.update(&source.read(at).inspect_err(|error| self.note_failure(digest, error))?);

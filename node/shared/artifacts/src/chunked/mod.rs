@@ -1,5 +1,6 @@
-//! Transfers of large artifacts in chunks. A chunk list or a folder's manifest lets a receiver reuse what its other
-//! artifacts have, verify each chunk, and request the rest on several streams and from several members.
+//! Transfers between members. The first response (`request`) has all of a small artifact. For a large one it has a chunk
+//! list or a folder's manifest, which lets the receiver reuse what its other artifacts have, verify each chunk, and
+//! request the rest on several streams and from several members.
 //!
 //! ```text
 //! list --> assembly: resumes the journal, locates known chunks -------+
@@ -15,6 +16,7 @@ pub(crate) mod lists;
 pub(crate) mod partial;
 mod plan;
 mod queue;
+pub(crate) mod request;
 pub(crate) mod serve;
 mod stream;
 pub(crate) mod upload;

@@ -61,7 +61,7 @@ impl Journal {
     }
 }
 
-/// The journal or the file of an incomplete transfer.
+/// The journal of an incomplete transfer.
 pub(crate) struct Partial {
     pub digest: ContentDigest,
     pub path: PathBuf,

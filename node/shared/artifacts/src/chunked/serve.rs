@@ -1,17 +1,21 @@
-//! The sender of a chunked transfer: serves an artifact's list, and ranges of its content.
+//! The sender of a transfer: serves a small artifact's bytes, or a large one's list and ranges of its content.
 
 use crate::layout::View;
-use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, NAMING_LIST_FOLLOWS, Transfer};
+use crate::protocol::{
+    Answer, BYTES_FOLLOW, Chunked, LIST_FOLLOWS, LIST_PENDING, MANIFEST_FOLLOWS, NAMING_LIST_FOLLOWS, TIMED_BYTES_MIN,
+    Transfer,
+};
 use crate::serve::ArtifactServer;
 use crate::store::ArtifactStore;
+use adapter_contract::contract::RunKey;
 use adapter_contract::sync::lock;
-use adapter_files::chunks::{CHUNK_BYTES_MAX, CHUNKED_BYTES_MIN, ChunkList};
+use adapter_files::chunks::{CHUNK_BYTES_MAX, CHUNKED_BYTES_MIN};
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use futures::StreamExt as _;
 use futures::stream::{BoxStream, FuturesOrdered};
 use node_storage::encrypted::cipher::PIECE_BYTES;
-use node_storage::encrypted::content::Source;
+use node_storage::encrypted::content::{Content, Source};
 use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::io;
@@ -25,6 +29,16 @@ use tokio::time::{Instant, timeout};
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// A stream is closed if no request arrives for this long. A receiver with a cap may still be reading.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long the acknowledgement of a small artifact is awaited.
+const ACK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What a stream is going to send.
+enum Payload {
+    /// A small artifact: the piece at the requested offset, and a reader of the rest.
+    Bytes(Bytes, Content),
+    List,
+    Ranges(Arc<Source>),
+}
 
 /// The open streams of one transfer.
 struct Sending {
@@ -97,54 +111,107 @@ impl ArtifactServer {
         request: Chunked,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin + Send),
     ) -> io::Result<()> {
-        let (Chunked::List { task, digest }
-        | Chunked::Ranges { task, digest }
-        | Chunked::Manifest { task, digest }
-        | Chunked::FolderRanges { task, digest }) = request;
-        let (store, is_allowed) = (self.store.clone(), self.allows(from, task, digest).await?);
-        let sendings = Arc::clone(&self.sendings);
-        let open = move || -> io::Result<Option<Source>> {
-            let source = match request {
-                _ if !is_allowed || !store.has(&digest) => Ok(None),
-                Chunked::FolderRanges { .. } if !store.is_named_by_manifest(&digest) => Ok(None),
-                Chunked::FolderRanges { .. } => Ok(store.view(&digest)?.map(View::into_body)),
-                _ => store.source(&digest),
-            }?;
-            if let (Some(source), Chunked::Ranges { .. } | Chunked::FolderRanges { .. }) = (&source, request) {
-                sendings.probe(&digest, source)?;
-            }
-            Ok(source)
-        };
-        let opened = match spawn_blocking(open).await? {
+        let (Chunked::List { task, digest, .. } | Chunked::Ranges { task, digest }) = request;
+        if !self.allows(from, task, digest).await? {
+            tracing::warn!(member = %from, task_id = %task, %digest, "denied unauthorized artifact request");
+            Answer::Denied.write(stream).await?;
+            return stream.shutdown().await;
+        }
+
+        let server = self.clone();
+        let opened = match spawn_blocking(move || server.open(digest, request)).await? {
             Ok(opened) => opened,
             Err(error) => {
                 self.store.note_failure(&digest, &error);
                 return Answer::write_failure(&error, stream).await;
             }
         };
-        let Some(source) = opened else {
-            if !is_allowed {
-                tracing::warn!(member = %from, task_id = %task, %digest, "denied unauthorized artifact request");
-            }
-            let response = if is_allowed { Answer::Missing } else { Answer::Denied };
-            response.write(stream).await?;
+        let Some((size_bytes, payload)) = opened else {
+            Answer::Missing.write(stream).await?;
             return stream.shutdown().await;
         };
-        Answer::Here { size_bytes: source.size_bytes() }.write(stream).await?;
+        Answer::Here { size_bytes }.write(stream).await?;
         stream.flush().await?;
 
-        let is_folder = self.store.is_named_by_manifest(&digest);
-        match request {
-            Chunked::List { .. } if is_folder => stream.write_u8(LIST_ABSENT).await?,
-            Chunked::Manifest { .. } if !is_folder => stream.write_u8(LIST_ABSENT).await?,
-            Chunked::List { .. } | Chunked::Manifest { .. } => {
-                self.send_list(from, task, digest, source.size_bytes(), stream).await?;
-            }
-            Chunked::Ranges { .. } | Chunked::FolderRanges { .. } => {
-                self.send_ranges(from, task, digest, Arc::new(source), stream).await?;
-            }
+        match payload {
+            Payload::Bytes(first, rest) => return self.send_bytes(from, task, digest, first, rest, stream).await,
+            Payload::List => self.send_list(from, task, digest, stream).await?,
+            Payload::Ranges(source) => self.send_ranges(from, task, digest, source, stream).await?,
         }
         stream.shutdown().await
+    }
+
+    /// Returns the size to announce and what follows it, or `None` if the artifact is absent. Blocking.
+    ///
+    /// A read that broke the previous stream is repeated here, where its cause can still be reported.
+    fn open(&self, digest: ContentDigest, request: Chunked) -> io::Result<Option<(u64, Payload)>> {
+        if !self.store.has(&digest) {
+            return Ok(None);
+        }
+
+        let is_folder = self.store.is_named_by_manifest(&digest);
+        let source = match request {
+            Chunked::Ranges { .. } if is_folder => self.store.view(&digest)?.map(View::into_body),
+            _ => self.store.source(&digest)?,
+        };
+        let Some(source) = source else { return Ok(None) };
+
+        let size_bytes = source.size_bytes();
+        let payload = match request {
+            Chunked::List { offset, .. } if size_bytes < CHUNKED_BYTES_MIN && !is_folder => {
+                let first = source.read(offset)?;
+                let mut rest = Content::new(source);
+                rest.skip_to(offset + first.len() as u64);
+                Payload::Bytes(first, rest)
+            }
+            Chunked::List { .. } => Payload::List,
+            Chunked::Ranges { .. } => {
+                self.sendings.probe(&digest, &source)?;
+                Payload::Ranges(Arc::new(source))
+            }
+        };
+        Ok(Some((size_bytes, payload)))
+    }
+
+    /// Sends a small artifact, and closes the stream.
+    async fn send_bytes(
+        &self,
+        from: MemberId,
+        task: TaskId,
+        digest: ContentDigest,
+        first: Bytes,
+        mut rest: Content,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin + Send),
+    ) -> io::Result<()> {
+        let run = self.run_with(task, digest).await?;
+        let limits = self.store.limits();
+        let begun = Instant::now();
+        stream.write_u8(BYTES_FOLLOW).await?;
+
+        let mut sent_bytes = 0;
+        let mut next = Some(first).filter(|piece| !piece.is_empty());
+        while let Some(piece) = next {
+            limits.send.write(stream, &piece).await?;
+            sent_bytes += piece.len() as u64;
+            self.count_sent(task, run, piece.len() as u64);
+            next = rest.read().await.inspect_err(|error| self.store.note_failure(&digest, error))?;
+        }
+        stream.shutdown().await?;
+
+        // The data may still be buffered, so only the receiver's acknowledgement marks the end of the transfer.
+        if sent_bytes >= TIMED_BYTES_MIN && matches!(timeout(ACK_TIMEOUT, stream.read_u8()).await, Ok(Ok(_))) {
+            (self.note_transfer)(from, Transfer { bytes: sent_bytes, took: begun.elapsed() });
+        }
+        tracing::debug!(member = %from, %digest, sent_bytes, "artifact served");
+        Ok(())
+    }
+
+    /// Counts content that was sent for `task`, and as egress of `run` if it is that run's result.
+    fn count_sent(&self, task: TaskId, run: Option<RunKey>, bytes: u64) {
+        self.store.note_sent(task, bytes);
+        if let Some(run) = run {
+            (self.note_egress)(run, bytes);
+        }
     }
 
     async fn send_list(
@@ -152,26 +219,21 @@ impl ArtifactServer {
         from: MemberId,
         task: TaskId,
         digest: ContentDigest,
-        size_bytes: u64,
         stream: &mut (impl AsyncWrite + Unpin + Send),
     ) -> io::Result<()> {
-        if size_bytes < CHUNKED_BYTES_MIN {
-            return stream.write_u8(LIST_ABSENT).await;
-        }
         let store = self.store.clone();
         let mut listing = spawn_blocking(move || {
             // What it sends back may reuse these chunks.
             store.add_holder(from, &digest);
-            encoded_list(&store, &digest, size_bytes).map(|list| (list, store.scope_of_task(task)))
+            encoded_list(&store, &digest).map(|list| (list, store.scope_of_task(task)))
         });
-        let (list, scope) = loop {
+        let ((code, list), scope) = loop {
             match timeout(KEEP_ALIVE, &mut listing).await {
                 Ok(listed) => break listed??,
                 Err(_) => stream.write_u8(LIST_PENDING).await?,
             }
             stream.flush().await?;
         };
-        let Some((code, list)) = list else { return stream.write_u8(LIST_ABSENT).await };
         let (label, length) = (scope.map_or([0; 32], |scope| scope.0.0), list.len() as u64);
         let limits = self.store.limits();
         let head = [&[code, limits.send.streams_max()][..], &label[..], &length.to_be_bytes()[..]].concat();
@@ -214,10 +276,7 @@ impl ArtifactServer {
             }
             timeout(REQUEST_TIMEOUT, stream.flush()).await??;
             open.bytes += length;
-            self.store.note_sent(task, length);
-            if let Some(run) = run {
-                (self.note_egress)(run, length);
-            }
+            self.count_sent(task, run, length);
         }
         open.is_closed_by_receiver = true;
         Ok(())
@@ -257,16 +316,15 @@ async fn next_range(requests: &mut (impl AsyncRead + Unpin)) -> io::Result<Optio
     Ok(Some(offset..offset.saturating_add(u32::from_be_bytes([a, b, c, d]).into())))
 }
 
-/// The code that announces a list, and the list. `None` if the receiver would refuse it. Blocking.
-fn encoded_list(store: &ArtifactStore, digest: &ContentDigest, size_bytes: u64) -> io::Result<Option<(u8, Vec<u8>)>> {
+/// The code that announces a list, and the list. Blocking.
+fn encoded_list(store: &ArtifactStore, digest: &ContentDigest) -> io::Result<(u8, Vec<u8>)> {
     if let Some(folder) = store.view(digest)?.and_then(|view| view.layout.named_folder()) {
-        return Ok(Some((LIST_FOLLOWS, [&folder.salt.0[..], folder.manifest.as_bytes()].concat())));
+        return Ok((MANIFEST_FOLLOWS, [&folder.salt.0[..], folder.manifest.as_bytes()].concat()));
     }
 
     let list = store.list_of(digest, &|| Ok(()))?;
-    if let Some(sha256) = store.stated_sha256(digest) {
-        return Ok(Some((NAMING_LIST_FOLLOWS, [&sha256.0[..], list.as_bytes()].concat())));
-    }
-    let is_accepted = list.as_bytes().len() as u64 <= ChunkList::bytes_max(size_bytes);
-    Ok(is_accepted.then(|| (LIST_FOLLOWS, list.as_bytes().to_vec())))
+    Ok(match store.stated_sha256(digest) {
+        Some(sha256) => (NAMING_LIST_FOLLOWS, [&sha256.0[..], list.as_bytes()].concat()),
+        None => (LIST_FOLLOWS, list.as_bytes().to_vec()),
+    })
 }

@@ -1,17 +1,17 @@
 //! The client side of transfers: fetches an artifact from another member, resumes after interruptions, and verifies its
-//! digest. A large one travels in chunks (`chunked`); a small one, or one from an older release, on one stream (`whole`).
+//! digest. This module decides whether a transfer is needed, and `chunked` carries it out.
 
 mod opener;
-mod whole;
 
 pub use opener::{ByteStream, StreamOpener};
 
-use crate::draft::DraftLock;
+use crate::chunked::request::Response;
 use crate::error::PutError;
 use crate::plain::PlainCopies;
 use crate::progress::{FileProgress, Progress};
 use crate::protocol::{Answer, Check, DeletionNotice, Transfer, TransferAck};
 use crate::store::ArtifactStore;
+use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedMutexGuard, Semaphore, SemaphorePermit};
 
 /// Maximum concurrent fetches across all members. Each has its own flow-control window, and a member serves only a few
 /// at once. This leaves a bulk stream of each link for acknowledgements. Chunks do not count.
@@ -32,8 +32,6 @@ pub(super) const STALL: Duration = Duration::from_secs(20);
 pub(super) const TRIES: u32 = 6;
 /// Initial retry delay; doubles up to 5 s.
 pub(super) const BACK_OFF: Duration = Duration::from_millis(100);
-/// A capability of every release that serves chunks and checks.
-pub(super) const CHUNKS_AND_CHECKS: &str = consensus_core::capability::EXTENSIONS;
 
 /// An artifact to fetch.
 #[derive(Debug, Clone)]
@@ -98,7 +96,7 @@ pub enum FetchError {
         /// The requested artifact.
         digest: ContentDigest,
     },
-    /// The received bytes failed verification twice, or the announced size was too large.
+    /// The received bytes failed verification, or the announced size was too large.
     #[error("{member} sent content that does not match {digest}")]
     Corrupt {
         /// The sender.
@@ -138,12 +136,8 @@ pub struct ArtifactFetcher {
 /// One lock per sender and artifact, so concurrent callers wait for a single transfer.
 type TransferLocks = BTreeMap<(MemberId, ContentDigest), Arc<tokio::sync::Mutex<()>>>;
 
-/// Whether a fetch may be satisfied without contacting a member that is a known holder.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Reuse {
-    Allowed,
-    Never,
-}
+/// One of the [`TransferLocks`]. The writer of a journal holds it until it stops, even if its caller has been cancelled.
+pub(super) type TransferLock = Arc<OwnedMutexGuard<()>>;
 
 /// Store capacity reserved for an in-flight artifact; released on drop.
 pub(super) struct SpaceReservation {
@@ -188,7 +182,7 @@ impl ArtifactFetcher {
     /// stream that completed the transfer, or zero if none was needed.
     ///
     /// # Errors
-    /// After an interrupted transfer, the partial data is kept and the next call resumes it.
+    /// After an interrupted transfer of a large artifact, its chunks are kept and the next call resumes it.
     pub async fn fetch(
         &self,
         member: MemberId,
@@ -243,10 +237,12 @@ impl ArtifactFetcher {
         wanted: &Wanted,
     ) -> Result<Transfer, FetchError> {
         let (task, digest) = (wanted.task, wanted.digest);
-        let is_vouched = member == origin || self.vouch(origin, member, task, digest).await?;
-        let reuse = if is_vouched { Reuse::Allowed } else { Reuse::Never };
+        if member != origin {
+            self.vouch(origin, member, task, digest).await?;
+        }
+
         let progress = wanted.progress.clone().unwrap_or_else(|| self.progress(task)).of_file(digest);
-        let transfer = self.obtain((origin, member), wanted, reuse, &progress).await?;
+        let transfer = self.obtain((origin, member), wanted, &progress).await?;
         let size_bytes = self.store.size(&digest).unwrap_or(0);
         progress.begin(size_bytes, size_bytes);
         Ok(transfer)
@@ -257,24 +253,22 @@ impl ArtifactFetcher {
         self.store.progress(task)
     }
 
-    /// Asks `member` to confirm that `origin` may read the artifact. False if its release cannot.
+    /// Asks `member` to confirm that `origin` may read the artifact.
     pub(super) async fn vouch(
         &self,
         origin: MemberId,
         member: MemberId,
         task: TaskId,
         digest: ContentDigest,
-    ) -> Result<bool, FetchError> {
+    ) -> Result<(), FetchError> {
         let unreachable = |source| FetchError::Unreachable { member, digest, source };
         let header = Check::Vouch { task, digest, member: origin }.to_header();
         let _slot = self.slot().await;
         let mut stream = self.opener.open_stream(member, header).await.map_err(unreachable)?;
         match tokio::time::timeout(STALL, Answer::read(&mut stream)).await {
-            Ok(Ok(Answer::Here { .. })) => Ok(true),
+            Ok(Ok(Answer::Here { .. })) => Ok(()),
             Ok(Ok(Answer::Missing)) => Err(FetchError::Missing { member, digest }),
             Ok(Ok(Answer::Denied)) => Err(FetchError::Denied { member, digest }),
-            // An older release closes the stream. It still checks that this node takes part in the task.
-            Ok(Err(_)) if member != self.me && self.opener.may_lack(member, CHUNKS_AND_CHECKS) => Ok(false),
             Ok(Err(error)) => Err(unreachable(error)),
             Err(_) => Err(unreachable(io::ErrorKind::TimedOut.into())),
         }
@@ -284,11 +278,10 @@ impl ArtifactFetcher {
         &self,
         (origin, member): (MemberId, MemberId),
         wanted: &Wanted,
-        reuse: Reuse,
         progress: &FileProgress,
     ) -> Result<Transfer, FetchError> {
         let (task, digest) = (wanted.task, wanted.digest);
-        if reuse == Reuse::Allowed && self.reuse(member, task, digest).await {
+        if self.reuse(member, task, digest).await {
             return Ok(Transfer::default());
         }
         if member == self.me {
@@ -297,12 +290,10 @@ impl ArtifactFetcher {
         let turn = self.turn(member, digest);
         let held = Arc::new(Arc::clone(&turn).lock_owned().await);
         // The caller that had the lock before may have fetched it.
-        let fetched = if reuse == Reuse::Allowed && self.reuse(member, task, digest).await {
+        let fetched = if self.reuse(member, task, digest).await {
             drop(held);
             Ok(Transfer::default())
         } else {
-            // Without a confirmation, nothing is done in the origin's name.
-            let origin = if reuse == Reuse::Allowed { origin } else { member };
             self.fetch_alone((origin, member), wanted, held, progress).await
         };
         let mut running = self.running.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -346,25 +337,40 @@ impl ArtifactFetcher {
         &self,
         (origin, member): (MemberId, MemberId),
         wanted: &Wanted,
-        turn: DraftLock,
+        turn: TransferLock,
         progress: &FileProgress,
     ) -> Result<Transfer, FetchError> {
-        // The proof and the list each take several round trips, and most proofs fail at the first challenge.
-        let listed = {
-            let mut proving = pin!(self.reuse_if_proved(member, wanted));
-            let mut listing = pin!(self.request_list(member, wanted));
-            tokio::select! {
-                biased;
-                is_reused = &mut proving => if is_reused? { None } else { Some(listing.await) },
-                listed = &mut listing => if proving.await? { None } else { Some(listed) },
-            }
-        };
-        let Some(listed) = listed else { return Ok(Transfer::default()) };
-        if let Some(listed) = listed? {
-            return self.fetch_chunks((origin, member), wanted, listed, turn, progress).await;
+        match self.prove_or_request(member, wanted, progress).await? {
+            Response::Stored(transfer) => Ok(transfer),
+            Response::Listed(listed) => self.fetch_chunks((origin, member), wanted, *listed, turn, progress).await,
+        }
+    }
+
+    /// Makes the first request of a transfer, unless `member` proves that it has an artifact that is stored here.
+    async fn prove_or_request(
+        &self,
+        member: MemberId,
+        wanted: &Wanted,
+        progress: &FileProgress,
+    ) -> Result<Response, FetchError> {
+        let reused = || Ok(Response::Stored(Transfer::default()));
+        let mut proving = pin!(self.reuse_if_proved(member, wanted));
+        let mut requesting = pin!(self.request(member, wanted, progress));
+
+        // The response would have the bytes that the proof is meant to save.
+        if wanted.size_bytes_max < CHUNKED_BYTES_MIN {
+            return if proving.await? { reused() } else { requesting.await };
         }
 
-        self.fetch_whole(member, wanted, &turn, progress).await
+        // The proof and the list each take several round trips, and most proofs fail at the first challenge.
+        tokio::select! {
+            biased;
+            is_reused = &mut proving => if is_reused? { reused() } else { requesting.await },
+            response = &mut requesting => {
+                let is_stored = matches!(response, Ok(Response::Stored(_)));
+                if !is_stored && proving.await? { reused() } else { response }
+            }
+        }
     }
 
     /// Waits until one more stream may be opened.

@@ -36,12 +36,6 @@ pub trait StreamOpener: Send + Sync {
     async fn open_direct(&self, _to: MemberId, _header: Bytes, _direct: bool) -> Option<Box<dyn ByteStream>> {
         None
     }
-
-    /// Whether a stream that `_member` closes without a response means that its release lacks `_capability`. A node
-    /// that is starting or stopping closes streams too.
-    fn may_lack(&self, _member: MemberId, _capability: &str) -> bool {
-        true
-    }
 }
 
 #[async_trait]
@@ -69,9 +63,5 @@ impl StreamOpener for node_mesh::MeshHandle {
     async fn open_direct(&self, to: MemberId, header: Bytes, direct: bool) -> Option<Box<dyn ByteStream>> {
         let stream = node_mesh::MeshHandle::open_direct(self, to, header, direct).await.ok()??;
         Some(Box::new(stream))
-    }
-
-    fn may_lack(&self, member: MemberId, capability: &str) -> bool {
-        self.capabilities(member).is_some_and(|known| !known.has(capability))
     }
 }

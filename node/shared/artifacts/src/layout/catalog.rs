@@ -247,7 +247,7 @@ impl ArtifactStore {
         self.catalog().get(digest).is_some_and(|summary| matches!(summary.form, Form::Folder(Naming::Manifest, _)))
     }
 
-    /// The artifact under the SHA-256 of its bytes, which earlier releases verify. One that is named by a manifest or a
+    /// The artifact under the SHA-256 of its bytes, which clients verify. One that is named by a manifest or a
     /// list is read once, and gets a second name. Unless that is pinned, it is deleted with the first. Blocking.
     pub fn as_archive(&self, digest: &ContentDigest) -> io::Result<Stored> {
         if let Some(archive) = self.known_archive(digest) {

@@ -2,6 +2,7 @@
 
 use super::{digest_of, readable_size, reusable_size};
 use crate::chunked::upload::BodyReader;
+use crate::names::parse_stated_sha256;
 use crate::names::{REQUEST_WAIT, prove_sha256};
 use crate::projects::ProjectArtifacts;
 use crate::verify::ReadBudget;
@@ -84,7 +85,7 @@ pub async fn begin_upload(
         return Ok(Json(view));
     }
 
-    let sha256 = query.sha256.map(|text| artifacts.parse_stated_sha256(&text, query.size_bytes)).transpose()?;
+    let sha256 = query.sha256.map(|text| parse_stated_sha256(&text, query.size_bytes)).transpose()?;
     Ok(Json(artifacts.begin_upload(project, digest, query.size_bytes, sha256, reader(body)).await?))
 }
 

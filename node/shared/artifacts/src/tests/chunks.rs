@@ -1,7 +1,6 @@
 //! Large artifacts travel in chunks: only the missing ones, from several members, and from where they stopped.
 
 use super::*;
-use crate::protocol::Chunked;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,9 +15,7 @@ pub(super) struct Members {
     servers: BTreeMap<MemberId, ArtifactServer>,
     /// The bytes of chunks that each member still sends, if that is limited. Its streams then break.
     budgets: Arc<Mutex<BTreeMap<MemberId, usize>>>,
-    /// Whether they drop the requests of chunked transfers.
-    are_old: bool,
-    /// How many more requests they drop, as a node does while it starts.
+    /// How many requests they still drop, as a node does while it starts.
     drops_left: AtomicUsize,
 }
 
@@ -45,7 +42,7 @@ impl StreamOpener for Members {
         let request = Chunked::from_header(&header);
         let is_starting =
             self.drops_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
-        if is_starting || (self.are_old && request.is_some()) {
+        if is_starting {
             return Ok(Box::new(ours));
         }
         let (server, budgets) = (self.servers[&to].clone(), Arc::clone(&self.budgets));
@@ -72,10 +69,6 @@ impl StreamOpener for Members {
             }
         });
         Ok(Box::new(ours))
-    }
-
-    fn may_lack(&self, _: MemberId, _: &str) -> bool {
-        self.are_old
     }
 }
 
@@ -286,22 +279,45 @@ async fn a_transfer_resumes_after_a_torn_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn either_side_may_be_of_a_release_without_chunks() {
-    for are_old in [true, false] {
-        let dir = tempfile::tempdir().unwrap();
-        let (there, here, bytes) = (store(&dir, "there"), store(&dir, "here"), large());
-        // An artifact that such a release stored has no list.
-        let digest = put_whole(&there, &bytes);
-        there.pin(PinOwner::Task(TASK), [digest], [HERE]).unwrap();
-        let members = Members { are_old, ..Members::of(&[(THERE, &there)]) };
-        members.fetcher(&here).fetch(THERE, TASK, digest, u64::MAX).await.unwrap();
-        assert!(read(&here, &digest).await == bytes);
-        assert_eq!(here.read_list(&digest, None).is_none(), are_old);
+async fn a_member_cannot_complete_the_partial_transfer_of_another() {
+    let dir = tempfile::tempdir().unwrap();
+    let (there, third, here) = (store(&dir, "there"), store(&dir, "third"), store(&dir, "here"));
+    let digest = offer(&third, TASK, &large(), &[HERE]).await;
+    offer(&there, TASK, &large(), &[HERE]).await;
+    let mut section = node_config::TransfersSection::default();
+    section.streams = 1;
+    here.set_transfers(section);
+    let fetcher = Members::of(&[(THERE, &there), (THIRD, &third)]).limiting(THIRD, 12 << 20).fetcher(&here);
+    let has_begun = async {
+        while here.partial_bytes(&THIRD.to_string(), &digest) == 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        ended = fetcher.fetch(THIRD, TASK, digest, u64::MAX) => panic!("{ended:?}"),
+        () = has_begun => {}
     }
+
+    let transfer = fetcher.fetch(THERE, TASK, digest, u64::MAX).await.unwrap();
+
+    assert_eq!(transfer.bytes, SIZE as u64, "it must send every chunk itself");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sender_that_is_starting_is_not_taken_for_a_release_without_chunks() {
+async fn a_large_artifact_that_is_stored_as_one_file_travels_in_chunks() {
+    let dir = tempfile::tempdir().unwrap();
+    let (there, here, bytes) = (store(&dir, "there"), store(&dir, "here"), large());
+    let digest = put_whole(&there, &bytes);
+    there.pin(PinOwner::Task(TASK), [digest], [HERE]).unwrap();
+
+    Members::of(&[(THERE, &there)]).fetcher(&here).fetch(THERE, TASK, digest, u64::MAX).await.unwrap();
+
+    assert!(read(&here, &digest).await == bytes);
+    assert!(here.read_list(&digest, None).is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sender_that_is_starting_is_asked_again() {
     let dir = tempfile::tempdir().unwrap();
     let there = store(&dir, "there");
     let here = store(&dir, "here");
@@ -313,7 +329,6 @@ async fn a_sender_that_is_starting_is_not_taken_for_a_release_without_chunks() {
     let vouched = fetcher.vouch(HERE, THERE, TASK, digest).await;
     assert!(matches!(vouched, Err(FetchError::Unreachable { .. })), "{vouched:?}");
 
-    // Only a transfer in chunks leaves the plain copy that this checks.
     let (_, plain) = stage(&fetcher, digest).await;
     assert!(plain == bytes);
 }

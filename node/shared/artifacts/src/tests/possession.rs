@@ -11,8 +11,6 @@ const LARGE: usize = 5 << 20;
 /// A member that serves its store, and counts the requests for content.
 struct Member {
     server: ArtifactServer,
-    /// Whether it drops the requests that release 0.1.0 does not know.
-    is_old: bool,
     transfers: AtomicUsize,
     checks: AtomicUsize,
 }
@@ -23,18 +21,16 @@ impl StreamOpener for Member {
         let (ours, theirs) = tokio::io::duplex(1 << 16);
         let is_check = Check::from_header(&header).is_some();
         if is_check { &self.checks } else { &self.transfers }.fetch_add(1, Ordering::SeqCst);
-        if !(is_check && self.is_old) {
-            let server = self.server.clone();
-            tokio::spawn(async move { server.serve(HERE, &header, theirs).await });
-        }
+        let server = self.server.clone();
+        tokio::spawn(async move { server.serve(HERE, &header, theirs).await });
         Ok(Box::new(ours))
     }
 }
 
 /// Serves `store` for a task in which `HERE` and `THERE` take part.
-fn member(store: &ArtifactStore, is_old: bool) -> Arc<Member> {
+fn member(store: &ArtifactStore) -> Arc<Member> {
     let server = ArtifactServer::new(store.clone(), |member, _| [HERE, THERE].contains(&member));
-    Arc::new(Member { server, is_old, transfers: 0.into(), checks: 0.into() })
+    Arc::new(Member { server, transfers: 0.into(), checks: 0.into() })
 }
 
 /// Puts `bytes` into the store under `digest`, whether or not they match, and pins them.
@@ -58,7 +54,7 @@ async fn a_member_without_the_whole_content_cannot_reuse_it() {
         let mut almost = content(length).to_vec();
         almost[length / 2] ^= 1;
         store_as(&there, digest, &almost);
-        let fetcher = ArtifactFetcher::new(HERE, here.clone(), member(&there, false));
+        let fetcher = ArtifactFetcher::new(HERE, here.clone(), member(&there));
         let refused = fetcher.fetch(THERE, TASK, digest, length as u64).await;
         assert!(matches!(refused, Err(FetchError::Corrupt { .. })), "{refused:?}");
         assert!(!here.has_for(THERE, &digest));
@@ -67,24 +63,22 @@ async fn a_member_without_the_whole_content_cannot_reuse_it() {
 }
 
 #[tokio::test]
-async fn a_proof_replaces_the_transfer_and_an_older_release_transfers_once() {
-    for is_old in [false, true] {
-        let dir = tempfile::tempdir().unwrap();
-        let (there, here) = (store(&dir, "there"), store(&dir, "here"));
-        let digest = here.put_bytes(content(LARGE)).await.unwrap().digest;
-        store_as(&there, digest, &content(LARGE));
-        let peer = member(&there, is_old);
-        for here in [here, store(&dir, "here")] {
-            let fetcher = ArtifactFetcher::new(HERE, here.clone(), peer.clone());
-            fetcher.fetch(THERE, TASK, digest, LARGE as u64).await.unwrap();
-            assert!(here.has_for(THERE, &digest) && !here.has_for(THIRD, &digest));
-        }
-        let requests = (peer.checks.load(Ordering::SeqCst), peer.transfers.load(Ordering::SeqCst));
-        assert_eq!(requests, if is_old { (1, 1) } else { (2, 0) }, "the holder is remembered across a restart");
-        let here = store(&dir, "here");
-        here.collect(SystemTime::now() + Duration::from_secs(25 * 3600), Retention::default()).unwrap();
-        assert_eq!(std::fs::read_dir(dir.path().join("here/holders")).unwrap().count(), 0);
+async fn a_proof_replaces_the_transfer() {
+    let dir = tempfile::tempdir().unwrap();
+    let (there, here) = (store(&dir, "there"), store(&dir, "here"));
+    let digest = here.put_bytes(content(LARGE)).await.unwrap().digest;
+    store_as(&there, digest, &content(LARGE));
+    let peer = member(&there);
+    for here in [here, store(&dir, "here")] {
+        let fetcher = ArtifactFetcher::new(HERE, here.clone(), peer.clone());
+        fetcher.fetch(THERE, TASK, digest, LARGE as u64).await.unwrap();
+        assert!(here.has_for(THERE, &digest) && !here.has_for(THIRD, &digest));
     }
+    let requests = (peer.checks.load(Ordering::SeqCst), peer.transfers.load(Ordering::SeqCst));
+    assert_eq!(requests, (2, 0), "the holder is remembered across a restart");
+    let here = store(&dir, "here");
+    here.collect(SystemTime::now() + Duration::from_secs(25 * 3600), Retention::default()).unwrap();
+    assert_eq!(std::fs::read_dir(dir.path().join("here/holders")).unwrap().count(), 0);
 }
 
 #[tokio::test]
@@ -98,23 +92,11 @@ async fn the_requests_do_not_reveal_whether_the_content_is_stored() {
             here.put_bytes(content(LARGE)).await.unwrap();
         }
         store_as(&there, digest, &vec![0; LARGE]);
-        let peer = member(&there, false);
+        let peer = member(&there);
         ArtifactFetcher::new(HERE, here, peer.clone()).fetch(THERE, TASK, digest, LARGE as u64).await.unwrap_err();
         seen.push((peer.checks.load(Ordering::SeqCst), peer.transfers.load(Ordering::SeqCst)));
     }
     assert_eq!(seen[0], seen[1]);
-}
-
-#[tokio::test]
-async fn a_member_cannot_complete_the_partial_transfer_of_another() {
-    let dir = tempfile::tempdir().unwrap();
-    let (there, here) = (store(&dir, "there"), store(&dir, "here"));
-    let (bytes, digest) = (content(300_000), ContentDigest::of(&content(300_000)));
-    let turn = Arc::new(tokio::sync::Mutex::new(())).try_lock_owned().unwrap();
-    Draft::resume(&here, THIRD, &digest, Arc::new(turn)).unwrap().write(&bytes[..290_000], MAX).unwrap();
-    store_as(&there, digest, &[&[0; 1000], &bytes[1000..]].concat());
-    let refused = ArtifactFetcher::new(HERE, here, member(&there, false)).fetch(THERE, TASK, digest, MAX).await;
-    assert!(matches!(refused, Err(FetchError::Corrupt { .. })), "{refused:?}");
 }
 
 #[tokio::test]
@@ -124,21 +106,16 @@ async fn naming_a_holder_as_custodian_gives_an_origin_nothing() {
     let digest = here.put_bytes(content(10)).await.unwrap().digest;
     let custodian = MemberId(4);
     here.add_holder(custodian, &digest);
-    for is_old in [false, true] {
-        let fetcher = ArtifactFetcher::new(HERE, here.clone(), member(&there, is_old));
-        for named in [custodian, HERE] {
-            fetcher.fetch_for(THIRD, named, TASK, digest, MAX).await.unwrap_err();
-        }
+    let fetcher = ArtifactFetcher::new(HERE, here.clone(), member(&there));
+    for named in [custodian, HERE] {
+        fetcher.fetch_for(THIRD, named, TASK, digest, MAX).await.unwrap_err();
     }
     // The custodian has it for this task, in which `THIRD` has no part.
     store_as(&there, digest, &content(10));
-    let fetcher = ArtifactFetcher::new(HERE, here.clone(), member(&there, false));
+    let fetcher = ArtifactFetcher::new(HERE, here.clone(), member(&there));
     let refused = fetcher.fetch_for(THIRD, custodian, TASK, digest, MAX).await;
     assert!(matches!(refused, Err(FetchError::Denied { .. })), "{refused:?}");
-    for is_old in [false, true] {
-        let fetcher = ArtifactFetcher::new(HERE, here.clone(), member(&there, is_old));
-        fetcher.fetch_for(THERE, custodian, TASK, digest, MAX).await.unwrap();
-    }
+    fetcher.fetch_for(THERE, custodian, TASK, digest, MAX).await.unwrap();
 }
 
 #[tokio::test]
@@ -147,7 +124,7 @@ async fn a_lease_gives_access_only_to_the_results_of_its_own_run() {
     let (there, here) = (store(&dir, "there"), store(&dir, "here"));
     let digest = there.put_bytes(content(10)).await.unwrap().digest;
     let server = ArtifactServer::new(there.clone(), |_, _| true).with_deciders(|member, run| run == run_of(member));
-    let peer = Member { server, is_old: false, transfers: 0.into(), checks: 0.into() };
+    let peer = Member { server, transfers: 0.into(), checks: 0.into() };
     let fetcher = ArtifactFetcher::new(HERE, here, Arc::new(peer));
     // An input that is still being staged, and the result of another origin's run.
     there.pin(PinOwner::Run(run_of(HERE)), [digest], []).unwrap();

@@ -33,10 +33,6 @@ type Transfer = Shared<BoxFuture<'static, CopyStatus>>;
 pub(super) struct Transfers(Mutex<BTreeMap<(TaskId, MemberId), (Checkpoint, Transfer)>>);
 
 impl Transfers {
-    pub fn has_any_of(&self, task: TaskId) -> bool {
-        self.lock().keys().any(|(of, _)| *of == task)
-    }
-
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(TaskId, MemberId), (Checkpoint, Transfer)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -328,12 +324,10 @@ impl TaskCheckpoints {
         if !may_read {
             return Err(not_bound());
         }
-        let mut record = self.record(id)?;
+        let record = self.record(id)?;
         drop(lock);
 
-        if self.needs_archives(from) {
-            record = self.with_archives(id, record).await?;
-        } else if let Some(latest) =
+        if let Some(latest) =
             record.latest.filter(|latest| record.wants(*latest) && !custody.is_seated(latest.provider))
         {
             // The last provider may have the only copy, and does not know the next one. The caller asks again if it is early.
@@ -405,10 +399,7 @@ impl TaskCheckpoints {
 
     async fn respond(&self, from: MemberId, request: Request) -> Result<Reply, String> {
         match request {
-            Request::Offer { run, checkpoint, stage } => {
-                let reply = self.offer(from, Offer::of_copy(run, checkpoint, stage)).await?;
-                Ok(Reply::Offer((reply.status.unwrap_or(CopyStatus::Fetching), reply.custodians)))
-            }
+            Request::Reserved => Err("unknown request".to_owned()),
             Request::Latest { task, fence } => Ok(Reply::Latest(self.latest(from, task, fence).await?.into())),
             Request::Note { run, note } => {
                 let task = self.peers.task(run.task)?;
@@ -432,6 +423,5 @@ node_mesh::released_service!(TaskCheckpoints, ENDPOINT);
 #[test]
 fn golden_messages() {
     golden::binary::<Request>("messages/checkpoint-request", super::VERSION);
-    golden::binary::<(CopyStatus, CustodianSet)>("messages/checkpoint-offered", super::VERSION);
     golden::binary::<(CheckpointRecord, CustodianSet)>("messages/checkpoint-latest", super::VERSION);
 }

@@ -64,7 +64,7 @@ fn from_earlier(earlier: EarlierCheckpoint) -> Checkpoint {
     Checkpoint { fence, sequence, provider, digest, size_bytes, at }
 }
 
-/// Announces that `run` is about to restore `found`. Custodians of release 0.4.0 do not respond.
+/// Announces that `run` is about to restore `found`.
 pub(super) async fn announce(
     service: &TaskCheckpoints,
     run: Attempt,

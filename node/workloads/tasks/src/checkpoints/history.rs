@@ -70,7 +70,7 @@ impl TaskCheckpoints {
         };
         let (oldest, store) = (self.change_history(task, add).await?, self.fetcher.store().clone());
         blocking(move || {
-            // The second name of a checkpoint is pinned too if an older release has asked for it.
+            // A stored pin may also have the second name of a checkpoint.
             let names = |checkpoint: &Checkpoint| {
                 let archive = store.known_archive(&checkpoint.digest).map(|archive| archive.digest);
                 let archive = archive.filter(|archive| ![checkpoint.digest, latest.digest].contains(archive));

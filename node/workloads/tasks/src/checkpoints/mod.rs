@@ -103,8 +103,8 @@ struct OfferReply {
 /// The encoding is positional, so add variants only at the end.
 #[derive(Serialize, Deserialize)]
 enum Request {
-    /// Like [`Offer::of_copy`], to or from a release before 0.4.0. The response is a `(CopyStatus, CustodianSet)`.
-    Offer { run: Attempt, checkpoint: Checkpoint, stage: Stage },
+    /// Never sent. It fixes the numbers of the other variants.
+    Reserved,
     /// Requests the latest checkpoint. Sent by the run bound under `fence`, or by a custodian if `fence` is `None`. The
     /// response is a `(CheckpointRecord, CustodianSet)`.
     Latest { task: TaskId, fence: Option<Fence> },
@@ -116,7 +116,6 @@ enum Request {
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum Reply {
-    Offer((CopyStatus, CustodianSet)),
     Latest(Box<(CheckpointRecord, CustodianSet)>),
     Note(bool),
 }

@@ -1,8 +1,8 @@
 //! The second tier: the provider's driver that offers its newest checkpoint whenever the previous one is copied.
 
 use super::local::LocalTier;
-use super::protocol::{CopyStatus, CustodianSet, Reach, Replication, Stage, position};
-use super::{OFFER, Offer, OfferReply, Request, TaskCheckpoints};
+use super::protocol::{Reach, Replication, Stage, position};
+use super::{OFFER, Offer, OfferReply, TaskCheckpoints};
 use crate::copies::wants_second_copy;
 use adapter_contract::sync::lock;
 use consensus_core::negotiation::CheckpointMark;
@@ -58,7 +58,7 @@ pub(super) async fn copy(local: &LocalTier<'_>, is_complete: &CancellationToken)
             copier.begin().await;
         }
 
-        copier.send_offers().await;
+        copier.send_offers();
         tokio::select! {
             Some(response) = copier.offers.next() => copier.handle(response).await,
             _ = changes.changed() => {}
@@ -89,10 +89,6 @@ impl<'a> Copier<'a> {
 
     fn is_behind(&self) -> bool {
         position(self.local.saves().newest) > position(self.current.checkpoint)
-    }
-
-    fn has_older_custodian(&self) -> bool {
-        self.local.members().into_iter().any(|member| self.local.service.needs_archives(member))
     }
 
     fn warn(&self, error: &str) {
@@ -126,25 +122,7 @@ impl<'a> Copier<'a> {
         self.restart(offered.unwrap_or(self.current.checkpoint));
     }
 
-    /// Continues under the digest of the checkpoint's archive, if a custodian needs that.
-    async fn convert(&mut self) -> Result<(), String> {
-        let service = self.local.service;
-        while service.fetcher.store().is_named_by_manifest(&self.current.checkpoint.digest)
-            && self.has_older_custodian()
-        {
-            if let Some(archive) = service.archive_of(self.current.checkpoint).await.map_err(|error| error.detail)? {
-                self.local.change(|saves| saves.offered = Some(archive)).await?;
-                self.restart(archive);
-            }
-        }
-        Ok(())
-    }
-
-    async fn send_offers(&mut self) {
-        if let Err(error) = self.convert().await {
-            self.warn(&error);
-        }
-
+    fn send_offers(&mut self) {
         let current = &self.current;
         let service = self.local.service;
         let newest = self.local.saves().newest.unwrap_or(current.checkpoint);
@@ -254,7 +232,7 @@ impl<'a> Copier<'a> {
         loop {
             let is_late = ended.elapsed() >= HAND_OVER_AFTER || self.current.pending().is_empty();
             let is_uncopied = self.current.reach == Reach::OtherRegion && self.current.stage() == Stage::Offered;
-            if is_late && is_uncopied && !self.has_older_custodian() {
+            if is_late && is_uncopied {
                 match self.local.change(|saves| saves.is_only_copy = true).await {
                     Ok(_) => self.current.reach = Reach::HandedOver,
                     Err(error) => self.warn(&error),
@@ -272,7 +250,7 @@ impl<'a> Copier<'a> {
                 return self.note_failure("the custodians did not take it in time").await;
             }
 
-            self.send_offers().await;
+            self.send_offers();
             if let Ok(Some(response)) = tokio::time::timeout(RETRY_PAUSE, self.offers.next()).await {
                 self.handle(response).await;
             }
@@ -280,19 +258,9 @@ impl<'a> Copier<'a> {
     }
 }
 
-/// `None` if there is no valid response. A custodian of a release before 0.4.0 stores all that it is offered.
+/// `None` if there is no valid response.
 async fn send(service: &TaskCheckpoints, to: MemberId, offer: Offer) -> Option<OfferReply> {
     let peers = &service.peers;
-    if !service.needs_archives(to) {
-        let reply = peers.mesh.call(OFFER.timeout(peers.timeout_for(to)), to, &offer).await;
-        return reply.inspect_err(|error| tracing::debug!(member = %to, %error, "failed to offer a checkpoint")).ok();
-    }
-
-    let Offer { run, checkpoint, stage, .. } = offer;
-    if service.fetcher.store().is_named_by_manifest(&checkpoint.digest) {
-        return None;
-    }
-    let (status, custodians): (CopyStatus, CustodianSet) =
-        service.call(to, Request::Offer { run, checkpoint, stage }).await?;
-    Some(OfferReply { status: Some(status), custodians, charged_bytes: 0 })
+    let reply = peers.mesh.call(OFFER.timeout(peers.timeout_for(to)), to, &offer).await;
+    reply.inspect_err(|error| tracing::debug!(member = %to, %error, "failed to offer a checkpoint")).ok()
 }
