@@ -26,8 +26,6 @@ def warn_of_unpurged(purge: Json) -> None:
     """Warns of the regions that a purge has not reached."""
     for region in purge.get("unreachable", []):
         warnings.warn(f"{region} does not respond; it purges its copy when it is back", stacklevel=3)
-    for region in purge.get("too_old", []):
-        warnings.warn(f"the release of {region} is too old to purge: it deletes its copy, unconfirmed", stacklevel=3)
 
 
 class DatasetCalls:

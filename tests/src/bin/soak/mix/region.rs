@@ -363,7 +363,7 @@ impl Region {
     }
 
     /// Configures a storage engine, which the node uses from its next start.
-    pub fn add_engine(&mut self) -> anyhow::Result<()> {
+    fn add_engine(&mut self) -> anyhow::Result<()> {
         let engine = Engine::new(&self.shell)?;
         append(&self.node.process.config, &engine.settings())?;
         self.engine = Some(engine);

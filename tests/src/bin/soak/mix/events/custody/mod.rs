@@ -8,15 +8,13 @@ mod samples;
 mod second_copy;
 mod storage;
 
-use super::{Event, nodes};
-use crate::mix::engine::Engine;
+use super::Event;
 use crate::mix::findings::{Check, Findings};
 use crate::mix::text;
 use crate::mix::world::World;
 use anyhow::{Context as _, ensure};
 use rand::seq::IndexedRandom as _;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// The steps of a clock. They are longer than a lease, than results are kept, than a month with its grace period, and
 /// than tokens last.
@@ -30,7 +28,7 @@ pub fn inject(world: &mut World, event: Event, at: usize, findings: &mut Finding
         let direction = if event == Event::ClockAhead { 1 } else { -1 };
         clock::step(world, at, direction * hours * 3600, findings)?;
     } else {
-        let engine = seller_engine(world)?;
+        let engine = world.regions[world.seller].engine.clone().context("the seller has no engine")?;
 
         // A user's lost results share one alert, which stays open for 15 minutes if it returns within an hour.
         world.regions[at].add_user()?;
@@ -44,17 +42,6 @@ pub fn inject(world: &mut World, event: Event, at: usize, findings: &mut Finding
 
     findings.record(Check::Months, "the statements", check_none_closed(world, &closed_before));
     Ok(())
-}
-
-/// A seller that began with an earlier release gets its engine now.
-fn seller_engine(world: &mut World) -> anyhow::Result<Engine> {
-    let at = world.seller;
-    if world.regions[at].engine.is_none() {
-        world.regions[at].add_engine()?;
-        nodes::restart(world, at, Duration::ZERO)?;
-        world.wait_until_whole()?;
-    }
-    world.regions[at].engine.clone().context("the seller has no engine")
 }
 
 /// Without those of members that have left, which are closed at once.
