@@ -103,7 +103,6 @@ pub(super) async fn secrets_and_checkpoints(app: &mut App) -> anyhow::Result<()>
 pub(super) async fn artifacts(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     node_artifacts::metrics::watch(&app.metrics, &placement.artifacts);
-    placement.tasks.service().serve_evictions();
     app.late.bulk.set(placement.bulk.clone());
     app.services.artifacts = Some(placement.artifacts.clone());
 
