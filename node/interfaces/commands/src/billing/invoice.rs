@@ -1,7 +1,7 @@
 //! `invoice`: lists, shows and prints invoices, shows what partners owe, and exports a month's charges.
 
 use super::charges::{ChargeFormat, export};
-use super::statement::{print_lines, summarised};
+use super::statement::summarised;
 use super::{MonthFilter, is_table, print_page, print_table, with_rounded};
 use crate::output::{Column, Kind, column, items, print, wide};
 use crate::{CliError, Context, Exit, Format, ListArgs, Output, encode, terminal};
@@ -183,7 +183,7 @@ fn show(output: &Output, invoice: Value) -> Result<(), CliError> {
     let (detail, mut shown) = (&invoice["detail"], with_rounded(output, summarised(output, invoice.clone())));
     let currency = Currency::new(invoice["currency"].as_str().unwrap_or_default());
     let money = |micro: &Value| micro.as_i64().map(|micro| currency.rounded(micro.into()));
-    if is_table(output) && detail.is_object() {
+    if is_table(output) {
         shown["usage"] = json!(money(&detail["subtotal_micro"]));
         shown["rounding"] = json!(money(&detail["rounding_micro"]).filter(|_| detail["rounding_micro"] != 0));
         shown["signed_total"] = json!(invoice["total_micro"].as_i64().map(|micro| decimal(micro.into())));
@@ -192,10 +192,6 @@ fn show(output: &Output, invoice: Value) -> Result<(), CliError> {
     let total = columns.iter().position(|column| column.path == "total").unwrap_or_default();
     columns.insert(total, column("ROUNDING", "rounding", Kind::Text));
     output.one(&shown, &columns, "number")?;
-    // An older node does not itemise.
-    if !detail.is_object() {
-        return print_lines(output, "Lines", &invoice["lines"]);
-    }
     let row = |item: &Value| {
         let exact = |name: &str, places| item[name].as_i64().map(|micro| shortest(micro.into(), places));
         let given = |name: &str| exact(name, 0).filter(|_| item[name] != 0);

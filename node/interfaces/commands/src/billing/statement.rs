@@ -158,7 +158,7 @@ pub(super) fn summarised(output: &Output, mut item: Value) -> Value {
 }
 
 /// Prints the lines of a statement or invoice below its other fields.
-pub(super) fn print_lines(output: &Output, title: &str, lines: &Value) -> Result<(), CliError> {
+fn print_lines(output: &Output, title: &str, lines: &Value) -> Result<(), CliError> {
     let seconds = |ms: &Value| format!("{:.3} s", ms.as_f64().unwrap_or_default() / 1e3);
     let mut rows = items(lines).to_vec();
     for line in &mut rows {
