@@ -226,6 +226,7 @@ impl Node {
             None => open_folder(&config)?,
         };
         let clock = open_clock(&folder);
+        migrate_records(&config, &folder, &standby).await?;
         node_membership::recovery::finish(folder.path()).context("installing the replacement registry")?;
         if folder.path().join(node_http::audit::RESTORE_MARKER).exists()
             && let Err(error) = Box::pin(node_membership::follow_recoveries(&config)).await
@@ -368,7 +369,25 @@ fn open_clock(folder: &DataFolder) -> Clock {
 
 fn open_folder(config: &Config) -> anyhow::Result<(Arc<DataFolder>, Standby)> {
     let folder = Arc::new(DataFolder::open(&config.data.dir)?);
+    node_migrate::recover(&config.records_dir())?;
     Ok((folder, Standby::open(config, parts::version())?))
+}
+
+/// Converts records of an earlier format. That has a thread of its own, so that systemd is notified in time and signals
+/// are handled.
+async fn migrate_records(config: &Config, folder: &Arc<DataFolder>, standby: &Standby) -> anyhow::Result<()> {
+    let records = config.records_dir();
+    let lock = Arc::clone(folder);
+    let standby = standby.clone();
+
+    let migrated = node_telemetry::spawn::spawn_blocking(move || {
+        // The thread outlives a start that is abandoned.
+        let _lock = lock;
+        let _no_stream = standby.exclude_streams();
+        node_migrate::migrate(&records, node_api::time::now())
+    });
+    migrated.await?.context("migrating the node's records")?;
+    Ok(())
 }
 
 /// Starts the listener for services without a model, if one is configured.

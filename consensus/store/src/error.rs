@@ -1,5 +1,6 @@
 //! Errors from opening, reading or writing a database.
 
+use crate::Format;
 use std::path::PathBuf;
 
 /// A failure of a database under the data folder.
@@ -34,6 +35,28 @@ pub enum StoreError {
         path: PathBuf,
         /// The underlying error message.
         cause: String,
+    },
+    /// A later release has written the records.
+    #[error(
+        "{path} has format {}, which needs Causeway {} or later: install that release, or restore an earlier backup",
+        format.number,
+        format.release
+    )]
+    LaterFormat {
+        /// The database folder.
+        path: PathBuf,
+        /// Its format.
+        format: Format,
+    },
+    /// The records have not been migrated.
+    #[error("{path} has format {found}, not {expected}: start the node once with this release, which converts it")]
+    OtherFormat {
+        /// The database folder.
+        path: PathBuf,
+        /// Its format's number.
+        found: u32,
+        /// The number that the caller reads.
+        expected: u32,
     },
     /// A write or sync failed. After a failed sync, all writes are refused until the node restarts.
     #[error("a write to {path} failed: {cause}")]

@@ -7,6 +7,7 @@
 
 mod damage;
 mod error;
+mod format;
 mod log;
 mod options;
 mod records;
@@ -17,6 +18,7 @@ mod watch;
 
 pub use damage::DamagedRow;
 pub use error::StoreError;
+pub use format::Format;
 pub use log::{LogDb, LogMark};
 pub use records::{RecordBatch, Records, Table};
 pub use replica::Replica;

@@ -92,8 +92,12 @@ pub(super) fn state(bytes: usize) -> Options {
 /// Opens or creates the database in `path`.
 pub(super) fn open(path: &Path, options: &Options) -> Result<DB, StoreError> {
     std::fs::create_dir_all(path).map_err(|error| StoreError::folder(path, &error))?;
-    DB::open(options, path).map_err(|error| match StoreError::rocks(path, &error) {
+    DB::open(options, path).map_err(|error| open_error(path, &error))
+}
+
+pub(super) fn open_error(path: &Path, error: &rocksdb::Error) -> StoreError {
+    match StoreError::rocks(path, error) {
         StoreError::Write { path, cause } => StoreError::Folder { path, cause },
         other => other,
-    })
+    }
 }

@@ -5,7 +5,7 @@ use crate::damage::{Damage, DamagedRow};
 use crate::replica::{Replica, ReplicaSlot};
 use crate::sync::Syncer;
 use crate::watch::{TableSet, TableWatch};
-use crate::{StoreError, options};
+use crate::{Format, StoreError, format};
 use consensus_base::shared::Shared;
 use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
 use std::path::{Path, PathBuf};
@@ -80,24 +80,50 @@ struct Inner {
     syncer: Syncer,
     db: Arc<DB>,
     path: PathBuf,
+    format: Format,
     damage: Damage,
     replica: ReplicaSlot,
     watches: RwLock<Vec<Arc<TableWatch>>>,
 }
 
 impl Records {
-    /// Opens or creates the records database in `path`.
+    /// Opens or creates the records database in `path`, in the current format.
     ///
     /// # Errors
     /// Fails if the folder is not writable, the disk is full, another process has the database open, or it has
-    /// corruption other than a torn tail.
+    /// another format, or corruption other than a torn tail.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
-        let db = Arc::new(options::open(path, &options::records())?);
+        Self::open_in(path, &Format::CURRENT)
+    }
+
+    /// Like [`Records::open`], for a caller that only copies or converts rows of `format`. No file is changed if the
+    /// database has another format.
+    pub fn open_in(path: &Path, format: &Format) -> Result<Self, StoreError> {
+        let markers = format::markers(path)?.unwrap_or_else(|| format.markers());
+        let found = format::newest(&markers);
+        if found.is_later() {
+            return Err(StoreError::LaterFormat { path: path.to_owned(), format: found });
+        }
+        if found.number != format.number {
+            return Err(StoreError::OtherFormat {
+                path: path.to_owned(),
+                found: found.number,
+                expected: format.number,
+            });
+        }
+
+        let db = Arc::new(format::open(path, &markers)?);
         let replica = ReplicaSlot::default();
         let syncer = Syncer::start_replicated("records-sync", db.clone(), path.to_owned(), replica.clone())?;
         let watches = RwLock::default();
-        let inner = Inner { syncer, db, path: path.to_owned(), damage: Damage::default(), replica, watches };
+        let inner =
+            Inner { syncer, db, path: path.to_owned(), format: found, damage: Damage::default(), replica, watches };
         Ok(Self { inner: Shared::new(inner) })
+    }
+
+    /// The format of the rows.
+    pub fn format(&self) -> &Format {
+        &self.inner.format
     }
 
     /// Writes `batch`. It is readable immediately, and the receiver resolves once it is on disk. Batches become durable

@@ -20,8 +20,18 @@ const LAYERS: &[(&str, &[&str])] = &[
 const GANG: &str = "consensus-gang";
 
 /// The folders of `node/`, from the bottom. A crate may depend on those of its own folder and of earlier ones.
-const NODE_LAYERS: &[&str] =
-    &["base", "federation", "shared", "workloads", "capacity", "money", "products", "operations", "interfaces"];
+const NODE_LAYERS: &[&str] = &[
+    "base",
+    "migrate",
+    "federation",
+    "shared",
+    "workloads",
+    "capacity",
+    "money",
+    "products",
+    "operations",
+    "interfaces",
+];
 
 /// The crates that build the programs. Only the tests depend on them, or an edit to one crate would rebuild everything.
 const PROGRAMS: &[&str] = &["adapters", "node"];
@@ -470,8 +480,8 @@ fn code_after_a_test_item_is_checked() {
 /// Raw access needs a table's id, so an id may appear only in the declaration of a typed table.
 #[test]
 fn features_access_records_only_through_typed_tables() {
-    // The escrow copies other features' tables as bytes, without decoding a row.
-    let untyped = ["node/base/storage/", "node/operations/backup/src/escrow/"];
+    // The escrow copies other features' tables as bytes, without decoding a row. The migration knows their old shapes.
+    let untyped = ["node/base/storage/", "node/migrate/", "node/operations/backup/src/escrow/"];
     let is_feature = |source: &&Source| {
         let is_untyped = untyped.iter().any(|folder| source.path.starts_with(folder));
         source.path.starts_with("node/") && !is_untyped && !source.is_test()

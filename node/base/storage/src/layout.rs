@@ -107,6 +107,7 @@ const ENTRIES: &[Entry] = &[
     entry("lost+found", Backup::Never, Mirror::Never),
     entry("node.json", Backup::Never, Mirror::Never),
     entry("node.log", Backup::Never, Mirror::Never),
+    entry("records.migration", Backup::Never, Mirror::Never),
     entry("registry.*", Backup::Never, Mirror::Never),
     entry("restore.partial", Backup::Never, Mirror::Never),
     entry("runs", Backup::Never, Mirror::Never),

@@ -12,5 +12,5 @@ mod table;
 pub mod tables;
 
 pub use inventory;
-pub use table::declared::{AnyTable, DeclaredTables, RowCounts, check_all_rows};
+pub use table::declared::{AnyTable, DeclaredTables, RowCounts, check_all_rows, find_damaged_rows};
 pub use table::{AsKey, DecodeError, Key, Rows, Table};

@@ -164,6 +164,10 @@ tables! {
     /// How long each member has been away or on probation, as this node has measured.
     ATTENDANCE = 0x97;
 
+    // node-migrate
+    /// When the records were converted from an earlier format.
+    MIGRATION = 0x98;
+
     // node-orders
     /// Work orders, their templates and their unsent notifications.
     ORDERS = b'w';

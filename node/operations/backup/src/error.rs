@@ -58,6 +58,9 @@ pub enum BackupError {
     /// A database cannot be read or copied.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The records cannot be converted to the current format.
+    #[error(transparent)]
+    Migrate(#[from] node_migrate::MigrateError),
     /// The registry cannot be restored.
     #[error(transparent)]
     Registry(#[from] RecoveryError),

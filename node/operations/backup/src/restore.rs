@@ -99,6 +99,8 @@ impl<R: Read> Backup<R> {
 
         let mut staged = config.clone();
         staged.data.dir = staging.join(DATA);
+        node_migrate::migrate(&staged.records_dir(), node_api::time::now())?;
+
         let registry = node_membership::recovery::restore(&staged, &staging.join(REGISTRY))?;
         // The key may have signed more commands since the backup.
         let (identity, records) = (Identity::load(&staged.keys_dir())?, Records::open(&staged.records_dir())?);

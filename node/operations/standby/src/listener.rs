@@ -23,7 +23,7 @@ pub(crate) struct Inbound {
     /// The newest stream's connection.
     newest: Mutex<Option<Arc<TcpStream>>>,
     /// Held while a stream may change the data folder.
-    applying: Mutex<()>,
+    pub applying: Mutex<()>,
 }
 
 impl Inbound {

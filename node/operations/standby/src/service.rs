@@ -14,7 +14,7 @@ use consensus_base::shared::Shared;
 use consensus_base::time::Monotonic;
 use consensus_raft::RegistryHandle;
 use consensus_registry::pair::{Command, CommandError, Input, Mode, NodeId, Pair, State, Timing};
-use consensus_store::Records;
+use consensus_store::{Format, Records, StoreError};
 use futures::future::BoxFuture;
 use node_api::audit::AuditEntry;
 use node_api::problem::{ApiError, Code};
@@ -95,7 +95,7 @@ fn check_records(config: &Config, stored: &Stored) -> io::Result<()> {
     }
     let cause = match config.records_dir() {
         folder if !folder.exists() => format!("{} is missing", folder.display()),
-        folder => match Records::open(&folder) {
+        folder => match open_in_own_format(&folder) {
             Ok(_) => return Ok(()),
             Err(error) => error.to_string(),
         },
@@ -106,7 +106,17 @@ fn check_records(config: &Config, stored: &Stored) -> io::Result<()> {
     )))
 }
 
+/// Records of an earlier format are usable: they are migrated when the region starts here.
+fn open_in_own_format(folder: &std::path::Path) -> Result<Records, StoreError> {
+    Records::open_in(folder, &Format::of(folder)?.unwrap_or(Format::CURRENT))
+}
+
 impl Standby {
+    /// Keeps the other node from replacing the records while the guard lives, even if this node is demoted. Blocking.
+    pub fn exclude_streams(&self) -> std::sync::MutexGuard<'_, ()> {
+        lock(&self.0.inbound.applying)
+    }
+
     /// Whether the data folder belongs to a pair, or did. Its region must then start only after [`Standby::until_active`].
     pub fn is_paired(config: &Config) -> io::Result<bool> {
         Ok(Stored::load(&Layout::of(config))?.is_some())

@@ -34,8 +34,8 @@ pub trait AnyTable: Sync {
     /// The length of the table's prefix, if these are the stored bytes of one of its keys.
     fn match_key(&self, key: &[u8]) -> Option<usize>;
 
-    /// Reports the row as damaged unless it can be decoded.
-    fn check_row(&self, records: &Records, key: &[u8], row: &[u8]);
+    /// Returns whether the row can be decoded, and reports it as damaged if not.
+    fn check_row(&self, records: &Records, key: &[u8], row: &[u8]) -> bool;
 }
 
 impl<K: Key, V> AnyTable for Table<K, V> {
@@ -47,10 +47,8 @@ impl<K: Key, V> AnyTable for Table<K, V> {
         key::decode::<K>(key.strip_prefix(self.prefix)?).ok().map(|_| self.prefix.len())
     }
 
-    fn check_row(&self, records: &Records, key: &[u8], row: &[u8]) {
-        if let Err(error) = self.decode(row) {
-            self.damaged(records, key, error);
-        }
+    fn check_row(&self, records: &Records, key: &[u8], row: &[u8]) -> bool {
+        self.decode(row).map_err(|error| self.damaged(records, key, error)).is_ok()
     }
 }
 
@@ -65,11 +63,23 @@ pub struct RowCounts {
 
 /// Reads every row and decodes it as its table does. `Records::damaged_rows` then lists the failures. Blocking.
 pub fn check_all_rows(records: &Records) -> Result<RowCounts, StoreError> {
-    let declared = inventory::iter::<DeclaredTables>.into_iter().flat_map(|declared| declared.tables);
-    check_rows(records, &Vec::from_iter(declared.copied()))
+    find_damaged_rows(records, &mut |_, _, _| Ok(()))
 }
 
-fn check_rows(records: &Records, declared: &[&dyn AnyTable]) -> Result<RowCounts, StoreError> {
+/// Receives the table, the key and the value of a damaged row.
+type OnDamaged<'a> = &'a mut dyn FnMut(TableId, &[u8], &[u8]) -> Result<(), StoreError>;
+
+/// Like [`check_all_rows`], and passes every failure to `on_damaged`. The records list only the first of each table.
+pub fn find_damaged_rows(records: &Records, on_damaged: OnDamaged<'_>) -> Result<RowCounts, StoreError> {
+    let declared = inventory::iter::<DeclaredTables>.into_iter().flat_map(|declared| declared.tables);
+    check_rows(records, &Vec::from_iter(declared.copied()), on_damaged)
+}
+
+fn check_rows(
+    records: &Records,
+    declared: &[&dyn AnyTable],
+    on_damaged: OnDamaged<'_>,
+) -> Result<RowCounts, StoreError> {
     let mut counts = RowCounts::default();
     for id in (0..=u8::MAX).map(TableId) {
         let tables: Vec<_> = declared.iter().filter(|table| table.id() == id).collect();
@@ -83,8 +93,9 @@ fn check_rows(records: &Records, declared: &[&dyn AnyTable]) -> Result<RowCounts
                 counts.untyped += 1;
                 continue;
             };
-            for table in tables.iter().filter(|table| table.match_key(&key) == Some(longest)) {
-                table.check_row(records, &key, &row);
+            let mut readers = tables.iter().filter(|table| table.match_key(&key) == Some(longest));
+            if !readers.all(|table| table.check_row(records, &key, &row)) {
+                on_damaged(id, &key, &row)?;
             }
         }
     }
@@ -113,7 +124,7 @@ mod tests {
         batch.put(tables::ALERTS, b"undeclared", b"");
         records.commit_blocking(batch).unwrap();
 
-        let counts = check_rows(&records, &[&OPAQUE, &NUMBERS, &NAMES]).unwrap();
+        let counts = check_rows(&records, &[&OPAQUE, &NUMBERS, &NAMES], &mut |_, _, _| Ok(())).unwrap();
         assert_eq!(counts, RowCounts { read: 4, untyped: 1 });
         assert_eq!(Vec::from_iter(records.damaged_rows().into_iter().map(|row| row.key)), [b"bad"]);
     }

@@ -8,7 +8,7 @@
 //! return a future that resolves when it is on disk. Await that before acknowledging the change.
 //!
 //! New tables are `versioned`: a version byte, then JSON, so a new field with a default needs no new version.
-//! `migrating` converts other versions as they are read. A stored row keeps its version until it is next written.
+//! A table reads only its own version. `node-migrate` converts the rows of earlier ones before any feature starts.
 //!
 //! A row that cannot be decoded is *damaged*. It stays on disk, it is reported to the operator, and the read fails with
 //! `StoreError::Damaged`. Taking it for an absent row could lose money, grant access or break fencing, so only scans of
@@ -42,7 +42,6 @@ pub struct Table<K, V> {
     prefix: &'static [u8],
     encode: fn(&V) -> Vec<u8>,
     decode: Decode<V>,
-    migrate: Option<Decode<V>>,
     skips_damaged: bool,
     key: PhantomData<fn() -> K>,
 }
@@ -103,18 +102,12 @@ impl<K: Key, V: Key> Table<K, V> {
 impl<K: Key, V> Table<K, V> {
     /// Rows with an encoding of their own.
     pub const fn custom(id: TableId, encode: fn(&V) -> Vec<u8>, decode: Decode<V>) -> Self {
-        Self { id, prefix: &[], encode, decode, migrate: None, skips_damaged: false, key: PhantomData }
+        Self { id, prefix: &[], encode, decode, skips_damaged: false, key: PhantomData }
     }
 
     /// Starts every key with `prefix`, so that several tables can share an id.
     pub const fn under(self, prefix: &'static [u8]) -> Self {
         Self { prefix, ..self }
-    }
-
-    /// Reads rows of other versions with `migrate`, usually `|bytes| PREVIOUS.decode(bytes).map(From::from)`, where
-    /// `PREVIOUS` may migrate in turn. A stored row keeps its version until it is next written.
-    pub const fn migrating(self, migrate: Decode<V>) -> Self {
-        Self { migrate: Some(migrate), ..self }
     }
 
     /// Watches for writes to the table, under any prefix.
@@ -143,12 +136,9 @@ impl<K: Key, V> Table<K, V> {
         (self.encode)(row)
     }
 
-    /// Decodes a row of this version or an earlier one.
+    /// Decodes a row.
     pub fn decode(&self, bytes: &[u8]) -> Result<V, DecodeError> {
-        (self.decode)(bytes).or_else(|error| match (self.migrate, error.downcast_ref()) {
-            (Some(migrate), Some(CodecError::Version { .. })) => migrate(bytes),
-            _ => Err(error),
-        })
+        (self.decode)(bytes)
     }
 
     /// Reports the row whose key has these stored bytes as damaged. For a caller that decodes opaque rows itself.

@@ -5,6 +5,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+type Decoded<K, V> = Result<(K, V), StoreError>;
 type Cursor<'a> = Box<dyn Iterator<Item = Result<(Vec<u8>, Vec<u8>), StoreError>> + Send + 'a>;
 
 /// An iterator that reads one row at a time. The first read fixes the range and takes a snapshot, so later writes do
@@ -82,6 +83,16 @@ impl<'a, K: Key, V> Rows<'a, K, V> {
         Ok(())
     }
 
+    /// Reads the next row. The outer error is a failure of the database, after which no row follows. The inner one is a
+    /// damaged row, whatever the table's policy for those.
+    pub fn next_or_damaged(&mut self) -> Result<Option<Decoded<K, V>>, StoreError> {
+        let Some((key, value)) = self.cursor().next().transpose()? else { return Ok(None) };
+
+        let table = self.table;
+        let row = key::decode(&key[table.prefix.len()..]).and_then(|key| Ok((key, table.decode(&value)?)));
+        Ok(Some(row.map_err(|error| table.damaged(self.records, &key, error))))
+    }
+
     fn cursor(&mut self) -> &mut Cursor<'a> {
         let Self { table, records, start, end, descending, cursor } = self;
         cursor.get_or_insert_with(|| Box::new(records.range(table.id, start, Some(end), *descending)))
@@ -100,15 +111,12 @@ impl<K: Key, V> Iterator for Rows<'_, K, V> {
     type Item = Result<(K, V), StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (table, records) = (self.table, self.records);
-        self.cursor().find_map(|stored| {
-            let (key, value) = match stored {
-                Ok(stored) => stored,
+        loop {
+            match self.next_or_damaged() {
+                Ok(Some(Err(_))) if self.table.skips_damaged => {}
+                Ok(row) => return row,
                 Err(error) => return Some(Err(error)),
-            };
-            let row = key::decode(&key[table.prefix.len()..]).and_then(|key| Ok((key, table.decode(&value)?)));
-            let row = row.map_err(|error| table.damaged(records, &key, error));
-            (row.is_ok() || !table.skips_damaged).then_some(row)
-        })
+            }
+        }
     }
 }

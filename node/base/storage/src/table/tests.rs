@@ -1,4 +1,4 @@
-//! Ranges against a model, migrations, and the policy for damaged rows.
+//! Ranges against a model, versions, and the policy for damaged rows.
 
 use super::*;
 use crate::tables;
@@ -54,14 +54,14 @@ fn keys_keep_their_released_bytes() {
 }
 
 #[test]
-fn every_earlier_version_is_migrated_and_a_later_one_is_refused() {
+fn a_table_reads_only_its_own_version() {
     const V0: Table<(), u8> = Table::json(tables::QUOTAS);
-    const V1: Table<(), u32> = Table::bincode::<1>(tables::QUOTAS).migrating(|bytes| V0.decode(bytes).map(u32::from));
-    const V2: Table<(), [u32; 1]> = Table::versioned::<2>(tables::QUOTAS).migrating(|bytes| Ok([V1.decode(bytes)?]));
-    for (stored, bytes) in [(V0.encode(&7), &b"7"[..]), (V1.encode(&7), b"\x01\x07"), (V2.encode(&[7]), b"\x02[7]")] {
-        assert_eq!((&stored[..], V2.decode(bytes).unwrap()), (bytes, [7]));
-    }
-    assert!([&b"\x03[7]"[..], b"\x027", b""].iter().all(|bytes| V2.decode(bytes).is_err()));
+    const V1: Table<(), u32> = Table::bincode::<1>(tables::QUOTAS);
+    const V2: Table<(), [u32; 1]> = Table::versioned::<2>(tables::QUOTAS);
+    assert_eq!([V0.encode(&7), V1.encode(&7), V2.encode(&[7])], [&b"7"[..], b"\x01\x07", b"\x02[7]"]);
+
+    assert_eq!(V2.decode(b"\x02[7]").unwrap(), [7]);
+    assert!([&b"7"[..], b"\x01\x07", b"\x03[7]", b"\x027", b""].iter().all(|bytes| V2.decode(bytes).is_err()));
 }
 
 #[test]

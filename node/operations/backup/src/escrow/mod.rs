@@ -7,6 +7,8 @@
 //!
 //! The key is random and stored in the records, so only this region's backups and its standby can read a deposit. A
 //! holder can withhold a deposit or return an earlier one, but none from before the backup is applied.
+//!
+//! A deposit names the format of its rows. `node-migrate` converts those of an earlier one before they are merged.
 
 mod depositor;
 mod holder;
@@ -55,6 +57,8 @@ pub(crate) enum EscrowError {
     Io(#[from] std::io::Error),
     #[error(transparent)]
     Call(#[from] CallError),
+    #[error(transparent)]
+    Migrate(#[from] node_migrate::MigrateError),
     #[error(transparent)]
     Interrupted(#[from] tokio::task::JoinError),
     #[error("the region's objects exceed the 64 MiB of a deposit")]

@@ -3,7 +3,7 @@
 //! Pieces end at rows that their keys select, and the nonce is a MAC of the plaintext. So a changed row changes only its
 //! own piece, and only that is sent.
 
-use super::rows::{Rows, Section};
+use super::rows::{FORMAT, Rows, Section};
 use bytes::Bytes;
 use chacha20poly1305::aead::Aead as _;
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
@@ -54,7 +54,10 @@ impl Key {
     }
 
     fn index_mac(&self, sequence: u64, sections: &[Section], pieces: &[ContentDigest]) -> Hmac<Sha256> {
-        self.mac("index", &serde_json::to_vec(&(sequence, sections, pieces)).expect("plain fields"))
+        // A release that reads no format would merge rows that it cannot decode. With another purpose, it takes the
+        // deposit for that of another history, and ignores it.
+        let purpose = if sections.contains(&FORMAT) { "index with format" } else { "index" };
+        self.mac(purpose, &serde_json::to_vec(&(sequence, sections, pieces)).expect("plain fields"))
     }
 
     pub fn index(&self, sequence: u64, sections: Vec<Section>, pieces: Vec<ContentDigest>) -> Index {

@@ -89,7 +89,14 @@ impl Retrieved {
     pub fn merge(&self, records: &Records, data_dir: &Path) -> Result<(), EscrowError> {
         let mut batch = RecordBatch::default();
         if self.index.sequence > self.own.sequence {
-            rows::merge(records, data_dir, &self.index.sections, &self.rows, &mut batch)?;
+            let format = rows::format_of(&self.rows)?;
+            let converted = node_migrate::convert_deposit(&data_dir.join("records"), &format, self.rows.clone())?;
+
+            // The conversion may have moved rows to a table that the depositor did not have.
+            let mut sections = self.index.sections.clone();
+            sections.extend(BTreeSet::from_iter(converted.keys().map(|(section, _)| *section)));
+
+            rows::merge(records, data_dir, &sections, &converted, &mut batch)?;
             OWN.put(&mut batch, &(), &Own { sequence: self.index.sequence, ..self.own });
         }
 

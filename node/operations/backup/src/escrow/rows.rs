@@ -5,35 +5,49 @@
 
 use super::EscrowError;
 use adapter_contract::vault::replace_file;
-use consensus_store::{RecordBatch, Records, StoreError, Table as TableId};
+use consensus_store::{Format, RecordBatch, Records, StoreError, Table as TableId};
 use cpi::ids::ContentDigest;
+use node_migrate::{BASELINE, DepositRows};
 use node_storage::layout::{ESCROWED, ESCROWED_FILES};
-use node_storage::{Table, tables};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-/// A table's id, or [`FILES`].
+/// A table's id, [`FILES`] or [`FORMAT`].
 pub(super) type Section = u8;
 /// The section whose keys are paths below the data folder. No table has this id.
 pub(super) const FILES: Section = 0;
+/// The section whose only row names the format of the others. No table has this id.
+pub(super) const FORMAT: Section = u8::MAX;
 
 /// Values by section and key.
-pub(super) type Rows = BTreeMap<(Section, Vec<u8>), Vec<u8>>;
+pub(super) type Rows = DepositRows;
 
-/// The digest of each row of the backup, until a deposit is merged.
-const BASELINE: Table<(Section, Vec<u8>), ContentDigest> = Table::plain(tables::ESCROW).under(b"baseline/");
-
+/// The sections of a deposit.
 pub(super) fn sections() -> impl Iterator<Item = Section> {
+    merged_sections().chain([FORMAT])
+}
+
+fn merged_sections() -> impl Iterator<Item = Section> {
     ESCROWED.iter().map(|table| table.0).chain([FILES])
+}
+
+/// The format of a deposit's rows.
+pub(super) fn format_of(deposit: &Rows) -> Result<Format, EscrowError> {
+    let Some(name) = deposit.get(&(FORMAT, Vec::new())) else { return Ok(Format::UNMARKED) };
+    Format::parse(&String::from_utf8_lossy(name)).ok_or(EscrowError::Damaged)
 }
 
 /// Blocking.
 pub(super) fn read(records: &Records, data_dir: &Path, section: Section) -> Result<Rows, StoreError> {
     let mut rows = Rows::new();
+    if section == FORMAT {
+        rows.insert((FORMAT, Vec::new()), records.format().to_string().into_bytes());
+        return Ok(rows);
+    }
     if section == FILES {
         for path in ESCROWED_FILES.iter().flat_map(|pattern| expand(data_dir, pattern)) {
             // A file that is missing from a deposit keeps the content that the backup has.
@@ -71,7 +85,7 @@ pub(crate) fn note_baseline(records: &Records, data_dir: &Path) -> Result<(), St
     let mut batch = RecordBatch::default();
     forget_baseline(records, &mut batch)?;
 
-    for section in sections() {
+    for section in merged_sections() {
         for (name, value) in read(records, data_dir, section)? {
             BASELINE.put(&mut batch, &name, &ContentDigest::of(&value));
         }
@@ -91,7 +105,7 @@ pub(super) fn merge(
     deposit: &Rows,
     batch: &mut RecordBatch,
 ) -> Result<(), EscrowError> {
-    for section in sections().filter(|section| deposited_sections.contains(section)) {
+    for section in merged_sections().filter(|section| deposited_sections.contains(section)) {
         let local = read(records, data_dir, section)?;
         let names: BTreeSet<_> = deposit.keys().filter(|name| name.0 == section).chain(local.keys()).collect();
 

@@ -259,7 +259,7 @@ pub(super) fn commit(link: &mut Link) -> io::Result<()> {
     }
 }
 
-fn receive(link: &mut Link) -> io::Result<Response> {
+pub(super) fn receive(link: &mut Link) -> io::Result<Response> {
     match link.receive()?.0 {
         Response::Failed(cause) => Err(io::Error::other(format!("the standby reports: {cause}"))),
         response => Ok(response),

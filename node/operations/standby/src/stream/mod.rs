@@ -6,6 +6,9 @@
 //! ```text
 //! Begin -> the standby lists its files -> rounds that also carry the existing rows and the missing files -> Seeded -> rounds
 //! ```
+//!
+//! Every stream copies all rows into a new database, which has the active node's format. So formats never mix, and a
+//! standby converts its copy only when the region starts there. A standby must confirm a format that `Begin` names.
 
 mod changes;
 mod files;
@@ -34,6 +37,9 @@ pub(crate) struct Begin {
     pub generation: u64,
     /// The active node's data folder, which some files name.
     pub data_dir: PathBuf,
+    /// The name of the records' format, unless they are unmarked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<String>,
 }
 
 /// A frame from the active node.
@@ -84,6 +90,8 @@ enum Request {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Response {
+    /// The standby marks its copy with the format that `Begin` has named. It precedes the list of files.
+    FormatAccepted,
     /// Part of the list of files. A folder has no stamp.
     Files(Vec<(String, Option<Stamp>)>),
     /// The end of that list, or the confirmation of a round.

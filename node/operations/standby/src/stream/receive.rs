@@ -5,7 +5,7 @@ use crate::layout::{Layout, create_folder, found, is_mirrored, remove, sync};
 use crate::link::{Link, invalid};
 use adapter_contract::vault::replace_file;
 use adapter_files::space::Ledger;
-use consensus_store::{RecordBatch, Records};
+use consensus_store::{Format, RecordBatch, Records};
 use node_api::time::system_time;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use sha2::{Digest as _, Sha256};
@@ -28,6 +28,10 @@ const FREE_BYTES_MIN: u64 = 16 << 20;
 pub(crate) fn run(link: &mut Link, begin: &Begin, layout: &Layout, is_current: impl Fn() -> bool) -> io::Result<()> {
     link.set_timeout(TIMEOUT)?;
     let mut copy = Replica::begin(layout, begin)?;
+    if begin.format.is_some() {
+        link.reply(&Response::FormatAccepted)?;
+    }
+
     let mut files = Vec::new();
     layout.walk("", &mut |name, metadata| {
         files.push((name.to_owned(), metadata.is_file().then(|| Stamp::of(metadata))));
@@ -47,8 +51,22 @@ pub(crate) fn run(link: &mut Link, begin: &Begin, layout: &Layout, is_current: i
     }
 }
 
+/// The format of the active node's records, if this release could take over with them.
+fn format_of(begin: &Begin) -> io::Result<Format> {
+    let Some(name) = &begin.format else { return Ok(Format::UNMARKED) };
+    let format = Format::parse(name).ok_or_else(|| invalid(&format!("{name:?} names no format")))?;
+
+    if format.is_later() {
+        let Format { number, release } = format;
+        let cause = format!("the records have format {number}; upgrade the standby to Causeway {release} or later");
+        return Err(io::Error::other(cause));
+    }
+    Ok(format)
+}
+
 struct Replica<'a> {
     layout: &'a Layout,
+    format: Format,
     /// The new copy while it is seeded, then the node's records.
     records: Option<Records>,
     has_batches: bool,
@@ -58,6 +76,8 @@ struct Replica<'a> {
 
 impl<'a> Replica<'a> {
     fn begin(layout: &'a Layout, begin: &Begin) -> io::Result<Self> {
+        let format = format_of(begin)?;
+
         let is_full = |folder: &PathBuf| Ledger::of(folder).keeping(2 * FREE_BYTES_MIN).check(0).is_err();
         if layout.incoming().iter().any(is_full) {
             discard_incomplete(layout)?;
@@ -75,7 +95,8 @@ impl<'a> Replica<'a> {
         replace_file(&layout.source_marker(), begin.data_dir.as_os_str().as_encoded_bytes())?;
         let next = layout.own("records.next");
         remove(&next)?;
-        Ok(Self { layout, records: Some(Records::open(&next)?), has_batches: false, unsynced: BTreeSet::new() })
+        let records = Some(Records::open_in(&next, &format)?);
+        Ok(Self { layout, format, records, has_batches: false, unsynced: BTreeSet::new() })
     }
 
     fn apply(&mut self, request: Request, bytes: &[u8]) -> io::Result<Option<Response>> {
@@ -200,7 +221,7 @@ impl<'a> Replica<'a> {
             remove(&layout.demoted_marker())?;
         }
         remove(&next)?;
-        self.records = Some(Records::open(&current)?);
+        self.records = Some(Records::open_in(&current, &self.format)?);
         Ok(())
     }
 }

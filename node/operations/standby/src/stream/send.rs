@@ -1,12 +1,12 @@
 //! The active node's side of one stream, from the seed until it breaks.
 
-use super::files::{Mirror, commit};
-use super::{Begin, Request, TIMEOUT};
+use super::files::{Mirror, commit, receive};
+use super::{Begin, Request, Response, TIMEOUT};
 use crate::gate::Gate;
 use crate::layout::Layout;
 use crate::link::Link;
 use consensus_registry::pair::{Input, Mode};
-use consensus_store::Records;
+use consensus_store::{Format, Records};
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -26,6 +26,20 @@ pub(crate) enum Report {
     BacklogBytes(u64),
 }
 
+/// Fails if the standby would take the rows for those of another format.
+fn begin(link: &mut Link, generation: u64, layout: &Layout, format: &Format) -> io::Result<()> {
+    let is_marked = *format != Format::UNMARKED;
+    let data_dir = std::path::absolute(&layout.root)?;
+    link.reply(&Begin { generation, data_dir, format: is_marked.then(|| format.to_string()) })?;
+
+    if is_marked && !matches!(receive(link)?, Response::FormatAccepted) {
+        let Format { number, release } = format;
+        let cause = format!("the records have format {number}; upgrade the standby to Causeway {release} or later");
+        return Err(io::Error::other(cause));
+    }
+    Ok(())
+}
+
 /// Runs until the connection fails or the gate ends the stream. The caller then reports it as broken.
 pub(crate) fn run(
     mut link: Link,
@@ -34,7 +48,7 @@ pub(crate) fn run(
     report: impl Fn(Report),
 ) -> io::Result<()> {
     link.set_timeout(TIMEOUT)?;
-    link.reply(&Begin { generation, data_dir: std::path::absolute(&layout.root)? })?;
+    begin(&mut link, generation, layout, records.format())?;
     let mut mirror = Mirror::begin(layout, &mut link)?;
     if !gate.begin_stream() {
         return Ok(());

@@ -1,0 +1,1 @@
+//! Migrations of real databases: crashes, damaged rows, later formats and deposits.
