@@ -7,7 +7,7 @@ use super::message::{Claim, Message, Write};
 use super::record::CustodyRecord;
 use crate::extension::{Extended, Extensions};
 use crate::negotiation::{Attempt, Output, Record};
-use consensus_base::time::Now;
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{Epoch, MemberId, TaskId};
 use std::sync::Arc;
 
@@ -34,6 +34,13 @@ impl Custodian {
             peer.boot = boot;
             (peer.boot_at, peer.back_by) = (now.mono, now.mono);
             peer.alive_since = Some(now.mono);
+        }
+    }
+
+    /// Acts until `until` as if `member` were sending heartbeats, so that it keeps its tasks and its place.
+    pub(crate) fn presume_alive(&mut self, member: MemberId, until: Monotonic) {
+        if let Some(peer) = self.peers.get_mut(&member) {
+            peer.contact_at = peer.contact_at.max(until);
         }
     }
 

@@ -52,6 +52,7 @@ mod funds;
 mod history;
 mod input;
 mod keeping;
+mod late_members;
 mod listing;
 mod message;
 mod need;

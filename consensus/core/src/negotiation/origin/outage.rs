@@ -85,6 +85,37 @@ impl Origin {
         runs
     }
 
+    /// Waits for the runs of a provider that has yet to be upgraded. Returns those that are to be stopped.
+    pub(crate) fn wait_for_late(&mut self, now: Now, provider: MemberId, out: &mut Outbox) -> Vec<Attempt> {
+        // No incarnation has this number, so the provider's first renewal ends the stop.
+        let stop = PlannedStop { incarnation: u64::MAX, for_ms: self.config.provider.frozen_ms_max };
+        self.provider_stops(now, provider, stop, out);
+
+        let mut cancelled = Vec::new();
+        for id in self.by_provider.get(&provider).into_iter().flatten() {
+            let Some(task) = self.tasks.get_mut(id) else { continue };
+            let is_stopping = task.is_stopping();
+            let Phase::Bound(bound) = &mut task.phase else { continue };
+
+            // A cancelled run is waited for too, because only its provider's report says what is owed for it.
+            bound.lease_until = bound.lease_until.max(now.mono.plus_ms(self.config.lease_ttl_ms));
+            if is_stopping {
+                cancelled.push(Attempt { task: *id, fence: bound.fence });
+            }
+
+            if task.shown.replace(ReasonCode::PeerUnreachable) != Some(ReasonCode::PeerUnreachable) {
+                let region = self.directory.name(provider);
+                let detail = format!("{region} has yet to be upgraded; it keeps the run, and reports on it afterwards");
+                let reason = Some(Reason::new(ReasonCode::PeerUnreachable, detail));
+                let actor = Actor::Origin(self.me);
+                let state = task.state;
+                task.record_event(now, actor, EventKind::Waiting, state, reason, Some(provider), None, String::new());
+                out.persist(task.take_records());
+            }
+        }
+        cancelled
+    }
+
     pub(crate) fn note_checkpoint(&mut self, now: Now, run: Attempt) {
         let Some(task) = self.tasks.get_mut(&run.task) else { return };
         // The task's next write includes this.

@@ -151,6 +151,23 @@ impl Provider {
         }
     }
 
+    /// Extends the leases whose holder is `late`, or needs a late custodian for its quorum.
+    pub(crate) fn extend_for_late(&mut self, now: Now, late: &BTreeSet<MemberId>, out: &mut Outbox) {
+        let mut by_holder: BTreeMap<MemberId, Vec<Attempt>> = BTreeMap::new();
+        for (run, lease) in &self.leases {
+            let record = &lease.record;
+            let late_custodians = record.custodians.iter().filter(|member| late.contains(member)).count();
+            if late.contains(&record.origin) || 2 * late_custodians > record.custodians.len() {
+                by_holder.entry(record.origin).or_default().push(*run);
+            }
+        }
+
+        let until = now.mono.plus_ms(self.config.provider.frozen_ms_max);
+        for (holder, runs) in by_holder {
+            self.extend(now, holder, runs, until, out);
+        }
+    }
+
     /// The runs whose leases are extended through a planned stop, each with the end of its lease.
     pub fn extended_runs(&self, now: Now) -> Vec<(Attempt, Timestamp)> {
         let extended = self.leases.iter().filter(|(_, lease)| lease.extended_until > now.mono);
