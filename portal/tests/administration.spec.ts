@@ -115,7 +115,6 @@ test("an administrator votes against one of another region's proposals, and for 
   await call('PATCH', '/v1/policy', { admission_approvals: 2 });
 
   try {
-    // Ring version 8 rises once a decision needs several votes.
     await expect.poll(async () => (await call('GET', '/v1/governance', undefined, 'dalian')).is_enforced).toBe(true);
     await expect.poll(() => approvalsAt('dalian')).toBe(2);
     const rules = { notice_period_s: 86_400, reason: MARKUP };

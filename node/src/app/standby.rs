@@ -111,12 +111,12 @@ pub(super) async fn feature(app: &mut App) -> anyhow::Result<()> {
     app.ready_if(Unblocked(standby.clone()));
 
     let (mut addresses, stop) = (standby.subscribe(), app.stop.clone());
-    let (handle, registry, alerts) = (app.registry.clone(), app.get()?, app.get::<Alerts>()?);
+    let (handle, alerts) = (app.registry.clone(), app.get::<Alerts>()?);
     let delay = Duration::from_millis(app.config.negotiation.lease_ttl_ms.min(30_000));
     let follow = async move {
         addresses.wait_for(|addresses| !addresses.urls.is_empty()).await.map(drop).context("the pair has ended")?;
         let report = |is_automatic| standby.set_automatic(is_automatic);
-        let witness = node_membership::witness::watch(handle.clone(), registry, report, CancellationToken::new());
+        let witness = node_membership::witness::watch(handle.clone(), report, CancellationToken::new());
         let alert = async {
             loop {
                 alerts.observe("standby_lost", (delay, POLL_PERIOD), POLL_PERIOD, faults(&standby));

@@ -64,8 +64,7 @@ pub struct InitArgs {
     /// Admit with at most this many approvals. A member that fewer admitted than --approvals requires is on probation.
     #[arg(long, value_name = "N", requires = "notice_period")]
     admission_cap: Option<u32>,
-    /// The length of a probation, and of the absence after which a member leaves the count, as in 14d. Nodes before
-    /// 0.5.0 then cannot join.
+    /// The length of a probation, and of the absence after which a member leaves the count, as in 14d.
     #[arg(long, value_name = "DURATION", value_parser = node_commands::duration)]
     notice_period: Option<std::time::Duration>,
     /// The registry's Raft voters, once there are enough members: 1, 3, 5 or 7. Default: 3.

@@ -1,7 +1,7 @@
 //! Who decides in a federation: holders of enterprise codes, majorities, revoked invitations and locations.
 
 use crate::federation::joining::newcomer;
-use consensus_registry::command::GOVERNANCE_FROM;
+use consensus_registry::command::RING_VERSION_MAX;
 use e2e::registry::{status, voters};
 use e2e::ring::{Ring, RingOptions, causeway, enterprise, has, items};
 use node_lab::process::NodeProcess;
@@ -61,6 +61,12 @@ fn doctor(ring: &Ring, at: usize, check: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_federation_begins_at_the_newest_ring_version() {
+    let ring = ring_of(1).await;
+    assert_eq!(status(&ring, 0).await["ring_version"], RING_VERSION_MAX);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_members_enterprise_code_needs_its_vote() {
     let ring = ring_of(3).await;
     voters(&ring, 0, 3).await.unwrap();
@@ -75,8 +81,6 @@ async fn another_members_enterprise_code_needs_its_vote() {
     run(&ring, 1, &["member", "approve", "r3"]);
     join_fails(&ring, &node, &invitation, "(2 of 3)").await;
     ring.wait_for(0, "/v1/members/r3", has("/state", "waiting")).await;
-    // The ring version rises only while all members respond, and r3 never starts.
-    ring.wait_for(0, "/v1/registry", has("/ring_version", GOVERNANCE_FROM)).await;
     run(&ring, 0, &["member", "approve", "r3"]);
     join(&node, &invitation);
     replicated(&ring, 0).await;

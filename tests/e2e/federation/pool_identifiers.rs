@@ -1,6 +1,5 @@
 //! Automatic identifiers of pools, in a federation that starts with dictionary release 1.
 
-use consensus_registry::command::GOVERNANCE_FROM;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, has, identifier, items, until};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -53,7 +52,6 @@ async fn identifiers_follow_the_pools_with_one_write_for_each_change() {
     let key = first["key"].as_str().unwrap();
 
     // Any slow command is stored as pending, and its removal becomes durable only with a later write.
-    ring.wait_for(0, "/v1/registry", |status| status["ring_version"].as_u64() >= Some(GOVERNANCE_FROM.into())).await;
     ring.wait_for(0, "/v1/registry", has("/pending", 0)).await;
     ring.client(0).unwrap().post("/v1/users", json!({ "name": "ann" })).await.unwrap();
 

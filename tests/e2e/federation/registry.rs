@@ -241,7 +241,6 @@ async fn a_member_is_granted_an_enterprise_code_and_takes_over_an_expelled_membe
     let ring = Ring::start(RingOptions { backend: "fake", ..RingOptions::default() }).await.expect("starts");
     voters(&ring, 0, 3).await.unwrap();
     let first = ring.client(0).expect("runs");
-    ring.wait_for(0, "/v1/registry", |status| status["ring_version"].as_u64() >= Some(3)).await;
     let (left, new) = (identifier(1, 100), identifier(1, 101));
     commit(&ring, 1, &left).await.unwrap();
     arrives(&ring, 2, &left).await.unwrap();

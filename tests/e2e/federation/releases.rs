@@ -128,13 +128,12 @@ pub(super) async fn identifiers_of_later_versions_are_stored_and_resolved_unchan
     commit(ring, 0, extended.as_str()).await.expect("committed");
     arrives(ring, 2, extended.as_str()).await.expect("the identifier is replicated unchanged");
 
-    // A version that no node can decode. It is accepted once all members support storing such identifiers.
+    // A version that no node can decode.
     let newer = NewerCpi::seal(&format!("cpi:2:{}-New.Field/x", enterprise(0))).expect("the identifier is well formed");
     let key = StableKey([9; 16]).to_string();
     let client = ring.client(0).expect("runs");
     let unnamed = client.post("/v1/identifiers", json!({ "cpi": newer.as_str() })).await;
     assert!(unnamed.is_err(), "no node can derive its stable key: {unnamed:?}");
-    ring.wait_for(0, "/v1/registry", |status| status["ring_version"].as_u64() >= Some(2)).await;
     let register = ["id", "register", newer.as_str(), "--key", &key];
     let registered = causeway(&ring.nodes[0].data_dir, &register).expect("runs");
     assert!(registered.status.success(), "{registered:?}");

@@ -96,7 +96,7 @@ async fn a_rotation_continues_after_a_crash() {
     let config = std::fs::read_to_string(&ring.nodes[0].config).unwrap();
     let dial_map = format!("[mesh]\ndial_map = {{ r1 = \"/ip4/127.0.0.1/tcp/{}\" }}", closed.number);
     std::fs::write(&ring.nodes[0].config, config.replace("[mesh]", &dial_map)).unwrap();
-    ring.wait_for(1, "/v1/registry", has("/ring_version", consensus_registry::command::GOVERNANCE_FROM)).await;
+    ring.wait_for(1, "/v1/registry", has("/ring_version", consensus_registry::command::RING_VERSION_MAX)).await;
     let files = KeyFiles::new(ring.nodes[0].data_dir.join("keys"));
     let old = signing_key(&ring, 0).await;
 
@@ -124,7 +124,6 @@ async fn a_rotation_continues_after_a_crash() {
 async fn a_member_that_missed_a_forced_rotation_catches_up() {
     let mut ring = Ring::start(RingOptions { backend: "fake", ..RingOptions::default() }).await.unwrap();
     voters(&ring, 0, 3).await.unwrap();
-    ring.wait_for(0, "/v1/registry", has("/ring_version", consensus_registry::command::GOVERNANCE_FROM)).await;
     replicated(&ring, 0).await;
     ring.nodes[2].stop().await.unwrap();
     let old = signing_key(&ring, 0).await;

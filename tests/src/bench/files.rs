@@ -1,11 +1,10 @@
 //! The time from `task run` to the start of the command in another region, for one large input and for many small ones.
 
 use super::idle::cpu_seconds;
-use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, command, output, shell_task, until};
+use crate::ring::{Ring, RingOptions, command, output, shell_task};
 use anyhow::{Context as _, ensure};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
-use node_lab::process::Shell;
 use rand::Rng as _;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -29,16 +28,8 @@ pub(super) fn write_random(path: &Path, bytes: u64) -> std::io::Result<File> {
     }
 }
 
-/// Raises the ring version to that of a federation which `causeway setup` founds.
-pub(super) async fn raise_ring_version(cli: &Shell) -> anyhow::Result<()> {
-    let raised = || async { cli.json(&["member", "policy", "--notice-period", "14d"]).await.is_ok() };
-    until(WAIT_TIMEOUT, raised).await
-}
-
 async fn two_regions() -> anyhow::Result<Ring> {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::production() }).await?;
-    raise_ring_version(&Shell::new(&binary("causeway")?, &ring.nodes[0].data_dir)).await?;
-    Ok(ring)
+    Ring::start(RingOptions { nodes: 2, ..RingOptions::production() }).await
 }
 
 /// The CPU time of the child processes that have ended.

@@ -1,7 +1,7 @@
 //! Transfers of one large input between two regions: against distance, against rsync, after a change, and their effect on
 //! decisions. The nodes take their settings from variables such as `CAUSEWAY_TRANSFERS__STREAMS`.
 
-use super::files::{raise_ring_version, write_random};
+use super::files::write_random;
 use super::idle::cpu_seconds;
 use super::tails;
 use crate::ring::{Network, Ring, RingOptions, WAIT_TIMEOUT, binary, items, shell_task, until};
@@ -58,7 +58,6 @@ async fn ring_at(rtt_ms: u64, extra: &str) -> anyhow::Result<(Ring, Shell)> {
     let (rtt, extra) = (Duration::from_millis(rtt_ms), extra.to_owned());
     let ring = Ring::start(RingOptions { nodes: 2, rtt, extra, ..RingOptions::production() }).await?;
     let cli = Shell::new(&binary("causeway")?, &ring.nodes[0].data_dir);
-    raise_ring_version(&cli).await?;
     Ok((ring, cli))
 }
 
@@ -98,7 +97,6 @@ async fn pair<T>(link: impl FnOnce(&Network) -> anyhow::Result<T>) -> anyhow::Re
     network.found().await?;
     network.join(1, 0).await?;
     network.wait_for_member(0, 1, |member| member["rtt_ms"].is_number()).await?;
-    raise_ring_version(&network.cli(0)).await?;
     Ok((network, link))
 }
 

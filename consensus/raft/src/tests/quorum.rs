@@ -159,3 +159,16 @@ async fn settled(ring: &Ring, all: &[u64]) -> (u64, BTreeSet<u64>) {
     let leader = ring.leader(all).unwrap();
     (leader, voter_sets(ring, leader).remove(0))
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ring_version_is_supported_only_if_every_counted_member_reports_it() {
+    use consensus_registry::command::RING_VERSION_MAX;
+
+    let ring = Ring::of(3).await;
+    ring.voters(3).await;
+    assert!(ring.handle(1).members_support(RING_VERSION_MAX).await);
+    assert!(!ring.handle(1).members_support(RING_VERSION_MAX + 1).await);
+
+    ring.switch.cut.lock().unwrap().insert(MemberId(3));
+    assert!(!ring.handle(1).members_support(RING_VERSION_MAX).await);
+}

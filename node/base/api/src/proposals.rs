@@ -92,7 +92,7 @@ pub struct ProposalView {
     pub proposer: String,
     /// The proposer's reason; may be empty.
     pub reason: String,
-    /// The regions that have voted for it. A join that waits at a node before 0.5.0 lists only that region and this one.
+    /// The regions that have voted for it.
     pub in_favour: Vec<String>,
     /// The regions that have voted against it.
     pub against: Vec<String>,
@@ -213,10 +213,9 @@ pub enum MarginState {
 /// Who votes in the federation, and whether a vote can pass.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GovernanceView {
-    /// Whether ring version 8 is active. Until then there are no rules and no votes against, and a node before 0.5.0 can
-    /// change the dictionary alone.
+    /// Whether ring version 8 is active. A node raises it at its start; until then, votes wait.
     pub is_enforced: bool,
-    /// Until then, the regions that it waits for, because they are away or run a release before 0.5.0.
+    /// Always empty: ring version 8 waits for no region.
     pub waits_for: Vec<String>,
     /// The current rules.
     pub rules: RulesView,

@@ -16,7 +16,6 @@ use node_config::Config;
 use node_http::audit::reader::LogFile;
 use node_http::audit::{AuditLog, AuditWriter};
 use node_mesh::{CallError, Codec, Endpoint, MeshHandle};
-use node_registry::transport::RegistryTopic;
 use node_telemetry::metrics::Metrics;
 use node_telemetry::spawn::spawn_blocking;
 use prometheus_client::metrics::gauge::Gauge;
@@ -26,18 +25,15 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopping node waits for peers to take its last checkpoint.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to leave a peer alone that does not know checkpoints.
-const UNSUPPORTED_DELAY: Duration = Duration::from_secs(600);
-const UNSUPPORTED: &str = "its release does not keep audit checkpoints";
 const ENDPOINT: Endpoint<Request, Option<HeldPage>> =
-    RegistryTopic::Audit.endpoint("audit.checkpoints", Codec::json(), RESPONSE).bytes_max(1024, 2 << 20);
+    Endpoint::binary("audit.checkpoints", Codec::json(), RESPONSE).bytes_max(1024, 2 << 20);
 const RESPONSE: Codec<Option<HeldPage>> = Codec::new(
     |page| Ok(page.as_ref().map_or(Ok(Vec::new()), serde_json::to_vec)?),
     |bytes| Ok(if bytes.is_empty() { None } else { serde_json::from_slice(bytes)? }),
@@ -89,13 +85,6 @@ pub struct Audit {
     exports: Arc<Semaphore>,
 }
 
-/// The state of checkpoint delivery to one holder.
-#[derive(Default)]
-struct Delivery {
-    acknowledged: Option<u64>,
-    not_before: Option<Instant>,
-}
-
 fn unreadable(error: impl std::fmt::Display) -> ApiError {
     ApiError::new(Code::Unavailable, format!("the audit log cannot be read: {error}"))
 }
@@ -142,11 +131,11 @@ impl Audit {
 
     /// Writes the log and distributes checkpoints until `stop` is cancelled, then signs the last record.
     pub async fn run(self: Arc<Self>, writer: AuditWriter, stop: CancellationToken) {
-        let mut deliveries = BTreeMap::new();
+        let mut acknowledged = BTreeMap::new();
         let distribute = async {
             let mut head = self.log.head();
             loop {
-                self.distribute(&mut deliveries, REQUEST_TIMEOUT).await;
+                self.distribute(&mut acknowledged, REQUEST_TIMEOUT).await;
                 tokio::time::sleep(self.interval).await;
                 // After a quiet period, sign a new record at once. The timeout serves peers that were away.
                 let _ = tokio::time::timeout(self.interval, head.changed()).await;
@@ -156,7 +145,7 @@ impl Audit {
             () = writer.run(stop) => {}
             () = distribute => {}
         }
-        self.distribute(&mut deliveries, SHUTDOWN_TIMEOUT).await;
+        self.distribute(&mut acknowledged, SHUTDOWN_TIMEOUT).await;
     }
 
     /// Signs the newest durable record.
@@ -166,14 +155,10 @@ impl Audit {
     }
 
     /// Sends a checkpoint to this node's own disk and to every connected peer that lacks it.
-    async fn distribute(&self, deliveries: &mut BTreeMap<MemberId, Delivery>, timeout: Duration) {
+    async fn distribute(&self, acknowledged: &mut BTreeMap<MemberId, u64>, timeout: Duration) {
         let (me, checkpoint) = (self.parts.me, &self.sign_head());
         let peers = self.parts.mesh.peers().into_iter().filter(|peer| peer.connected && checkpoint.seq > 0);
-        let is_due = |member: &MemberId| {
-            deliveries.get(member).is_none_or(|sent| {
-                sent.acknowledged != Some(checkpoint.seq) && sent.not_before.is_none_or(|time| time <= Instant::now())
-            })
-        };
+        let is_due = |member: &MemberId| acknowledged.get(member) != Some(&checkpoint.seq);
         let deliver = async |member| {
             if member != me {
                 let request = Request::Keep(checkpoint.clone());
@@ -187,14 +172,13 @@ impl Audit {
         };
         let due: Vec<MemberId> = peers.map(|peer| peer.member).chain([me]).filter(is_due).collect();
         for (member, result) in futures::future::join_all(due.into_iter().map(deliver)).await {
-            let delivery = deliveries.entry(member).or_default();
             match result {
-                Ok(()) if member == me => delivery.acknowledged = Some(checkpoint.seq),
                 Ok(()) => {
-                    delivery.acknowledged = Some(checkpoint.seq);
-                    self.covered.store(checkpoint.seq, Ordering::Relaxed);
+                    acknowledged.insert(member, checkpoint.seq);
+                    if member != me {
+                        self.covered.store(checkpoint.seq, Ordering::Relaxed);
+                    }
                 }
-                Err(CallError::Unsupported { .. }) => delivery.not_before = Some(Instant::now() + UNSUPPORTED_DELAY),
                 Err(error) if member == me => tracing::warn!(%error, "failed to store an audit checkpoint; will retry"),
                 Err(error) => tracing::debug!(%member, %error, "failed to deliver an audit checkpoint; will retry"),
             }
@@ -224,10 +208,8 @@ impl Audit {
                 let (mut page, next): HeldPage = if holder == me {
                     self.store.page(me, &after, PAGE_ROWS).map_err(|error| error.to_string())?
                 } else {
-                    match self.parts.mesh.call(ENDPOINT, holder, &Request::List { after }).await {
-                        Err(CallError::Unsupported { .. }) => return Err(UNSUPPORTED.to_owned()),
-                        response => response.map_err(|error| error.to_string())?.ok_or("its response is malformed")?,
-                    }
+                    let response = self.parts.mesh.call(ENDPOINT, holder, &Request::List { after }).await;
+                    response.map_err(|error| error.to_string())?.ok_or("its response is malformed")?
                 };
                 let audit = Arc::clone(&self);
                 let valid = spawn_blocking(move || {
@@ -295,6 +277,11 @@ impl Audit {
         Arc::clone(&self.exports).try_acquire_owned().map_err(busy)
     }
 
+    /// Serves the other members' calls.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self, |this, from, request| async move { this.respond(from, request).await });
+    }
+
     async fn respond(&self, from: MemberId, request: Request) -> Result<Option<HeldPage>, String> {
         match request {
             Request::Keep(checkpoint) if self.is_signed_by(&checkpoint, from) => {
@@ -305,8 +292,6 @@ impl Audit {
         }
     }
 }
-
-node_mesh::released_service!(Audit, ENDPOINT);
 
 #[test]
 fn golden_messages() {

@@ -19,8 +19,7 @@ use utoipa_axum::router::OpenApiRouter;
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct PathsQuery {
-    /// Also list the paths that the connected members report. A member is left out if it does not respond within 5 s,
-    /// or runs a release before 0.5.0.
+    /// Also list the paths that the connected members report. A member is left out if it does not respond within 5 s.
     #[serde(default)]
     members: bool,
 }

@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 use consensus_raft::RegistryHandle;
-use consensus_registry::command::{GOVERNANCE_FROM, NewKey};
+use consensus_registry::command::NewKey;
 use consensus_registry::{Command, MemberRecord, Standing};
 use cpi::ids::MemberId;
 use data_encoding::HEXLOWER;
@@ -21,7 +21,6 @@ use node_api::members::{KeysView, RotateKeysRequest};
 use node_api::problem::{ApiError, Code};
 use node_identity::{Identity, KeyFiles, Signer};
 use node_mesh::{Codec, Endpoint, MeshHandle};
-use node_registry::transport::RegistryTopic;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -34,7 +33,8 @@ const COMMIT_WAIT: Duration = Duration::from_secs(10);
 /// Initial and maximum delay between attempts at a step.
 const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
 /// Asks whether a member accepts connections of the sender with this transport key.
-const ENDPOINT: Endpoint<Bytes, bool> = RegistryTopic::Keys.endpoint("membership.keys", Codec::RAW, ACCEPTS);
+const ENDPOINT: Endpoint<Bytes, bool> =
+    Endpoint::binary("membership.keys", Codec::RAW, ACCEPTS).bytes_max(2 << 20, 2 << 20);
 const ACCEPTS: Codec<bool> = Codec::new(|accepts| Ok(vec![1; usize::from(*accepts)]), |bytes| Ok(bytes == [1]));
 
 /// Dependencies of a key rotation.
@@ -119,7 +119,6 @@ impl KeyRotation {
     }
 
     async fn check_preconditions(&self, force: bool) -> Result<(), ApiError> {
-        crate::service::require_ring_version(&self.parts.registry, GOVERNANCE_FROM).await?;
         if self.parts.registry.reader().member(self.parts.me).is_none_or(|own| own.standing != Standing::Active) {
             return Err(ApiError::new(Code::Denied, "only an active member can rotate its keys"));
         }
@@ -229,13 +228,16 @@ impl KeyRotation {
         response.refusal().map_or(Ok(()), |refusal| Err(format!("the registry: {refusal}")))
     }
 
+    /// Serves the other members' calls.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self, |this, from, request| async move { this.respond(from, request).await });
+    }
+
     async fn respond(&self, from: MemberId, key: Bytes) -> Result<bool, String> {
         let entry = self.parts.mesh.roster().into_iter().find(|entry| entry.member == from);
         Ok(entry.is_some_and(|entry| entry.transport_keys.iter().any(|known| known[..] == key[..])))
     }
 }
-
-node_mesh::released_service!(KeyRotation, ENDPOINT);
 
 #[test]
 fn golden_messages() {

@@ -7,7 +7,7 @@ use crate::proposals::{ProposalDriver, ProposalError, ProposalOutcome};
 use async_trait::async_trait;
 use consensus_base::time::Timestamp;
 use consensus_raft::{RegistryHandle, RegistryStatus, Role};
-use consensus_registry::command::{ENTERPRISES_FROM, GOVERNANCE_FROM};
+use consensus_registry::command::RING_VERSION_BASELINE;
 use consensus_registry::membership::OpenProposal;
 use consensus_registry::motion::{MOTION_ENTERPRISES_MAX, REASON_CHARS_MAX};
 use consensus_registry::{CodeHolders, FederationPolicy, MemberRecord, Proposal, RegistryReader, Response, Standing};
@@ -91,7 +91,6 @@ impl MemberService {
             return Err(wrong("country", format!("expected {implied}, the country of city {city}")));
         }
         if (&city, &country) != (&record.place.city, &record.place.country) {
-            require_ring_version(&self.registry, GOVERNANCE_FROM).await?;
             let (member, expected_revision) = (record.member, record.revision);
             self.vote(Proposal::Location { member, expected_revision, city, country }, "").await?;
         }
@@ -194,17 +193,6 @@ pub(crate) fn checked_outcome(outcome: Result<ProposalOutcome, ProposalError>) -
         }
         Err(error) => Err(ApiError::new(Code::Unavailable, error.to_string())),
     }
-}
-
-/// Fails if the federation has not reached ring version `version`.
-pub(crate) async fn require_ring_version(registry: &RegistryHandle, version: u32) -> Result<(), ApiError> {
-    if node_registry::ring_version::reaches(registry, version).await {
-        return Ok(());
-    }
-    let detail = format!("some members must upgrade first: this change requires ring version {version}");
-    Err(ApiError::new(Code::Conflict, detail).hint(
-        "The ring version rises once all members are upgraded and online; `causeway member list` shows their versions.",
-    ))
 }
 
 /// The version in a peer's agent string. The peer chooses the string, so anything but a version is dropped.
@@ -403,15 +391,12 @@ impl MemberPort for MemberService {
     }
 
     async fn set_policy(&self, request: &PolicyRequest) -> Result<PolicyView, ApiError> {
-        if request.admission_approvals == Some(FederationPolicy::MAJORITY) {
-            require_ring_version(&self.registry, GOVERNANCE_FROM).await?;
-        }
         let reader = self.registry.reader();
         let mut policy = reader.policy();
         policy.admission_approvals = request.admission_approvals.unwrap_or(policy.admission_approvals);
         policy.voters = request.voters.unwrap_or(policy.voters);
         policy.learners = request.learners.unwrap_or(policy.learners);
-        if let Some((field, expected)) = policy.problem_at(GOVERNANCE_FROM) {
+        if let Some((field, expected)) = policy.problem_at(RING_VERSION_BASELINE) {
             return Err(ApiError::field(node_api::problem::FieldError::new(field, format!("expected {expected}"))));
         }
         let expected_revision = reader.summary().map_or(0, |summary| summary.policy_revision);
@@ -465,7 +450,6 @@ impl MemberPort for MemberService {
             check_enterprise(code)
                 .map_err(|error| wrong(format!("expected valid enterprise codes, not {code}: {error}")))?;
         }
-        require_ring_version(&self.registry, ENTERPRISES_FROM).await?;
         let record = self.named(id).ok_or_else(|| ApiError::new(Code::NotFound, format!("there is no member {id}")))?;
         if record.enterprises != enterprises {
             let (member, expected_revision) = (record.member, record.revision);

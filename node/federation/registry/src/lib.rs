@@ -5,6 +5,7 @@ mod batches;
 pub mod chips;
 pub mod client;
 pub mod dictionary;
+pub mod governor;
 pub mod identifiers;
 pub mod interface;
 pub mod pending;

@@ -36,7 +36,6 @@ impl From<IdentifierError> for ApiError {
             IdentifierError::Cpi(error) => error.into(),
             IdentifierError::Filter(error) => error.into(),
             IdentifierError::NotFound { .. } => Self::new(Code::NotFound, detail),
-            IdentifierError::RingVersion => Self::new(Code::Conflict, detail),
             IdentifierError::Dimension { .. } => Self::parameter("group_by", detail),
             IdentifierError::TooMany { .. } => Self::parameter("filter", detail),
             IdentifierError::TooMuch { .. } => Self::new(Code::TooLarge, detail),

@@ -1,143 +1,104 @@
-//! Raises the ring version, which enables behaviour that older releases lack. The leader raises it once all members
-//! support it. After that, a node with an older release stops at the first entry it does not understand.
+//! Raises the ring version, which enables behaviour of the registry. A replica halts at a version that it does not
+//! support.
+//!
+//! A federation's log begins at version 1, and each command raises it by one. Every node raises it to
+//! [`RING_VERSION_BASELINE`] as soon as there is a quorum, so features need not check it: a command that arrives earlier
+//! waits in [`RegistryHandle::propose`]. The leader raises it further once all counted members support that.
 
-use crate::interface::{Outcome, Registry, RegistryError};
 use consensus_raft::{RegistryHandle, Role};
-use consensus_registry::command::GOVERNANCE_FROM;
-use consensus_registry::governance::{Action, ELECTORATE_FROM};
-use consensus_registry::propose_error::ProposeError;
-use consensus_registry::{Command, RegistryReader, Response};
-use node_api::problem::{ApiError, Code};
+use consensus_registry::command::{RING_VERSION_BASELINE, RING_VERSION_MAX};
+use consensus_registry::{Command, Standing};
+use cpi::ids::MemberId;
 use node_identity::Signer;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
-/// Polling interval while the ring version is still to be raised.
+/// Delay between two attempts.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long one attempt waits for the registry's quorum.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the start of a federation's only member waits for the newest version.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a request waits for a ring version that may be about to be raised.
-const RAISE_WAIT: Duration = Duration::from_secs(10);
+/// Raises the ring version as member `me`. Returns once it is the newest that this release supports.
+pub async fn raise(me: MemberId, handle: RegistryHandle, signer: Signer) {
+    wait_until(&handle, || handle.has_applied_admission()).await;
 
-/// How long a vote waits for the registry's quorum.
-const COMMIT_WAIT: Duration = Duration::from_secs(10);
+    while handle.ring_version() < RING_VERSION_MAX {
+        let current = handle.ring_version();
+        if may_raise(me, &handle, current).await {
+            propose(&handle, &signer, current + 1).await;
+        }
+        if handle.ring_version() == current {
+            node_telemetry::background::pause(POLL_INTERVAL).await;
+        }
+    }
+}
 
-/// Whether `version` is active. Waits briefly if not: a federation that was just founded or upgraded needs a few seconds
-/// to raise it.
-pub async fn reaches(handle: &RegistryHandle, version: u32) -> bool {
-    let is_active = || handle.reader().summary().is_some_and(|summary| summary.ring_version >= version);
+/// Waits until [`raise`] has finished, if the federation has never had a second member. A founder calls this before it
+/// accepts requests and joins, so that a new federation begins at the newest version.
+pub async fn wait_if_alone(handle: &RegistryHandle) {
+    let is_settled = || {
+        let summary = handle.reader().summary();
+        summary.is_some_and(|summary| summary.next_member > 2 || summary.ring_version >= RING_VERSION_MAX)
+    };
+    if tokio::time::timeout(FOUNDING_TIMEOUT, wait_until(handle, is_settled)).await.is_err() {
+        tracing::warn!("the ring version has not been raised yet; continuing in the background");
+    }
+}
+
+async fn wait_until(handle: &RegistryHandle, condition: impl Fn() -> bool) {
     let mut applied = handle.watch_applied();
-    let raised = async { while !is_active() && applied.changed().await.is_ok() {} };
-    let _ = tokio::time::timeout(RAISE_WAIT, raised).await;
-    is_active()
+    while !condition() && applied.changed().await.is_ok() {}
 }
 
-/// The ring version that the leader raises unasked. The later ones bar nodes before 0.5.0 from joining, so they wait
-/// until a feature needs them, or until there is a rule to enforce: that no member changes the dictionary alone.
-fn wanted(reader: &RegistryReader) -> u32 {
-    if reader.electorate().is_some_and(|electorate| electorate.need() > 1) { ELECTORATE_FROM } else { GOVERNANCE_FROM }
+async fn may_raise(me: MemberId, handle: &RegistryHandle, current: u32) -> bool {
+    let needs_members = current >= RING_VERSION_BASELINE;
+    if needs_members && handle.freshness().role != Role::Leader {
+        return false;
+    }
+
+    // A replica that lags would propose a version that is active already, or miss a member.
+    if handle.linearizable(QUORUM_TIMEOUT).await.is_err() || handle.ring_version() != current {
+        return false;
+    }
+
+    let is_active = handle.reader().member(me).is_some_and(|own| own.standing == Standing::Active);
+    is_active && (!needs_members || handle.members_support(current + 1).await)
 }
 
-/// Raises the ring version as far as the federation needs it, until `stop` is cancelled or there is no later one.
-pub async fn raise(handle: RegistryHandle, registry: Arc<dyn Registry>, stop: CancellationToken) {
-    let mut pause = POLL_INTERVAL;
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = node_telemetry::background::pause(std::mem::replace(&mut pause, POLL_INTERVAL)) => {}
-        }
-        let Some(summary) = handle.reader().summary() else { continue };
-        if summary.ring_version >= ELECTORATE_FROM {
-            return;
-        }
-        let version = summary.ring_version + 1;
-        let leads = handle.freshness().role == Role::Leader;
-        if !leads || version > wanted(&handle.reader()) {
-            continue;
-        }
+async fn propose(handle: &RegistryHandle, signer: &Signer, version: u32) {
+    let envelope = match signer.seal_command(Command::RaiseRingVersion { version }.to_bytes()) {
+        Ok(envelope) => envelope.to_bytes(),
+        Err(error) => return tracing::warn!(%error, "failed to sign the next ring version; will retry"),
+    };
 
-        // Version 7 alone serves only regions with a standby, which raise it themselves.
-        let required = if version > GOVERNANCE_FROM { ELECTORATE_FROM } else { version };
-        if handle.ring_version_of_all().await.is_none_or(|all| all < required) {
-            continue;
-        }
-        match registry.submit(Command::RaiseRingVersion { version }).await {
-            Ok(Outcome::Committed { response, .. }) if response.refusal().is_none() => {
-                tracing::info!(version, "raised the ring version; all members support it");
-                pause = Duration::ZERO;
-            }
-            Ok(_) => {}
-            Err(error) => tracing::debug!(%error, "failed to raise the ring version; will retry"),
-        }
+    match handle.propose(envelope, QUORUM_TIMEOUT).await {
+        Ok(committed) if committed.response.refusal().is_none() => tracing::info!(version, "raised the ring version"),
+        // Another member has raised it first.
+        Ok(_) => {}
+        Err(error) => tracing::debug!(%error, "failed to raise the ring version; will retry"),
     }
 }
 
-/// Submits the commands of ring version 8. Unlike a registration, none is kept for later if there is no quorum: a vote
-/// that arrives days after its sender saw it fail would surprise.
-#[derive(Clone)]
-pub struct Governor {
-    handle: RegistryHandle,
-    signer: Signer,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::SingleNode;
+    use consensus_registry::propose_error::ProposeError;
 
-impl Governor {
-    /// Creates it for the member that signs with `signer`.
-    pub fn new(handle: RegistryHandle, signer: Signer) -> Self {
-        Self { handle, signer }
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_command_waits_for_its_ring_version_and_a_sole_member_raises_the_newest() {
+        let folder = tempfile::tempdir().unwrap();
+        let SingleNode { registry, signer, .. } = &SingleNode::start(folder.path()).await;
+        wait_until(registry, || registry.has_applied_admission()).await;
+        let revoke = signer.seal_command(Command::RevokeInvitation { nonce: [1; 16] }.to_bytes()).unwrap();
+
+        let early = registry.propose_own(&revoke, Duration::from_millis(50)).await;
+        assert!(matches!(early, Err(ProposeError::NoQuorum)), "it may be sent again");
+
+        let waiting = registry.propose_own(&revoke, Duration::from_secs(60));
+        let (committed, ()) = tokio::join!(waiting, raise(MemberId(1), registry.clone(), signer.clone()));
+        assert_eq!(committed.unwrap().response.refusal(), None);
+        assert_eq!(registry.ring_version(), RING_VERSION_MAX);
     }
-
-    fn ring_version(&self) -> u32 {
-        self.handle.reader().summary().map_or(0, |summary| summary.ring_version)
-    }
-
-    /// Whether ring version 8 is active.
-    pub fn is_enabled(&self) -> bool {
-        self.ring_version() >= ELECTORATE_FROM
-    }
-
-    /// Raises the ring version to 8 if all members are online and support it. Returns whether it is active.
-    pub async fn enable(&self) -> Result<bool, ApiError> {
-        if !self.is_enabled() && self.handle.ring_version_of_all().await.is_none_or(|all| all < ELECTORATE_FROM) {
-            return Ok(false);
-        }
-
-        // A refusal means that another member has raised this version first.
-        for _ in self.ring_version()..ELECTORATE_FROM {
-            if !self.is_enabled() {
-                self.commit(Command::RaiseRingVersion { version: self.ring_version() + 1 }).await?;
-            }
-        }
-        Ok(self.is_enabled())
-    }
-
-    /// Commits `action`, and waits until it is applied here. A refusal is an error.
-    pub async fn submit(&self, action: Action) -> Result<Response, ApiError> {
-        if !self.enable().await? {
-            let detail = format!("this needs ring version {ELECTORATE_FROM}, which the federation has not reached");
-            let hint =
-                "All members must be online and run 0.5.0 or later; `causeway member list` shows their versions.";
-            return Err(ApiError::new(Code::Conflict, detail).hint(hint));
-        }
-
-        match self.commit(Command::Govern(Box::new(action))).await? {
-            Response::Refused(refusal) => Err(refusal.into()),
-            response => Ok(response),
-        }
-    }
-
-    async fn commit(&self, command: Command) -> Result<Response, ApiError> {
-        let envelope = self.signer.seal_command(command.to_bytes())?.to_bytes();
-        match self.handle.propose(envelope, COMMIT_WAIT).await {
-            Ok(committed) => Ok(committed.response),
-            Err(ProposeError::NoQuorum | ProposeError::Stopped) => Err(no_quorum()),
-            Err(ProposeError::Rejected(error)) => Err(RegistryError::Failed(error).into()),
-        }
-    }
-}
-
-/// The error of a change that, unlike a registration, is not kept for later.
-pub(crate) fn no_quorum() -> ApiError {
-    ApiError::from(RegistryError::NoQuorum).hint(
-        "This request is not kept for later. Repeat it once the voters that `causeway member list` shows as away are back.",
-    )
 }

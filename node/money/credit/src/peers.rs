@@ -9,17 +9,17 @@ use consensus_credit::rating::{BYTES_MAX, PUBLISH_EVERY_MS, Ratings, SignedRatin
 use cpi::ids::MemberId;
 use node_api::credit::CreditHistoryQuery;
 use node_api::problem::{ApiError, Code};
-use node_mesh::{Codec, Endpoint};
-use node_registry::transport::RegistryTopic;
+use node_mesh::{Codec, Endpoint, MeshHandle};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// JSON writes a byte as up to four characters.
 const ENDPOINT: Endpoint<Request, Result<Value, Refusal>> =
-    RegistryTopic::Credit.endpoint("credit", Codec::json(), Codec::json()).bytes_max(4 * BYTES_MAX + 1024, 2 << 20);
+    Endpoint::binary("credit", Codec::json(), Codec::json()).bytes_max(4 * BYTES_MAX + 1024, 2 << 20);
 /// The most entries that one response has, which keeps it within a frame.
 const ENTRIES_MAX: usize = 100;
 /// How often changed ratings are sent in a small federation.
@@ -112,12 +112,15 @@ impl Credit {
         })
     }
 
+    /// Serves the other members' calls.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self, |this, from, request| async move { this.respond(from, request).await });
+    }
+
     async fn respond(&self, from: MemberId, request: Request) -> Result<Result<Value, Refusal>, String> {
         Ok(self.apply(from, request).await.map_err(|error| (error.code.text().to_owned(), error.detail)))
     }
 }
-
-node_mesh::released_service!(Credit, ENDPOINT);
 
 #[test]
 fn golden_messages() {

@@ -15,10 +15,11 @@ use node_membership::witness::WitnessHandler;
 use node_membership::{ConsentHandler, apply_initial_rules, roster};
 use node_registry::client::LiveRegistry;
 use node_registry::dictionary::{DictionaryEditor, DictionaryService, ReleaseHistory};
+use node_registry::governor::Governor;
 use node_registry::interface::Registry;
 use node_registry::pending::{PendingDriver, PendingParts, PendingRepair};
 use node_registry::ports::{Dictionaries, RegistryService};
-use node_registry::ring_version::Governor;
+use node_registry::ring_version;
 use node_telemetry::background;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +58,14 @@ pub(super) async fn members(app: &mut App) -> anyhow::Result<()> {
     let addresses = announced(config, &mesh.listening());
     let announce = parts::announce(mesh.clone(), addresses, registry.clone(), signer.clone(), members.clone());
     background::spawn("addresses", stop.clone().run_until_cancelled_owned(announce));
-    let applied = apply_initial_policy(&config.data.dir, &app.membership, registry, signer, &proposals).await;
+
+    let raise = ring_version::raise(app.me, registry.clone(), signer.clone());
+    background::spawn_finite("ring_version", stop.clone().run_until_cancelled_owned(raise));
+    if app.membership.is_founder() && app.membership.roster.len() == 1 {
+        ring_version::wait_if_alone(registry).await;
+    }
+
+    let applied = apply_initial_policy(&config.data.dir, &app.membership, registry, &proposals).await;
     applied.context("setting the approvals chosen at `causeway init`")?;
     let applied = apply_initial_rules(&config.data.dir, &app.membership, registry, &proposals).await;
     applied.context("setting the rules chosen at `causeway init`")?;
@@ -77,7 +85,6 @@ pub(super) async fn admission(app: &mut App) -> anyhow::Result<()> {
     let witness = Arc::new(WitnessHandler::new(app.registry.clone(), admission.clone()));
     app.late.join.set(Arc::new(ConsentHandler::new(app.me, app.registry.clone(), app.get()?, witness)));
     let approvals = app.provide(Arc::new(Approvals::new(admission, app.mesh.clone())));
-    approvals.clone().serve_details();
     approvals.clone().serve_peers(&app.mesh);
     background::spawn("approvals", approvals.clone().run(app.stop.clone()));
     let service = MemberService::new(app.me, app.registry.clone(), app.mesh.clone(), app.get()?, approvals);
@@ -129,8 +136,6 @@ pub(super) async fn epochs(app: &mut App) -> anyhow::Result<()> {
     Arc::new(announcements).serve_peers(&app.mesh);
     background::spawn("epoch_announcements", announce_epoch(registry.clone(), app.mesh.clone(), stop.clone()));
     background::spawn_finite("epoch_resend", resend(dir, app.get()?, stop.clone()));
-    let raise = node_registry::ring_version::raise(registry.clone(), app.get()?, stop.clone());
-    background::spawn_finite("ring_version", raise);
     Ok(())
 }
 

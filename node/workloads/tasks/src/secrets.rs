@@ -12,8 +12,7 @@ use cpi::ids::{ContentDigest, MemberId};
 use cpi::reason::{Reason, ReasonCode};
 use ed25519_dalek::SigningKey;
 use node_api::access::Owner;
-use node_mesh::{Codec, Endpoint};
-use node_registry::transport::RegistryTopic;
+use node_mesh::{Codec, Endpoint, MeshHandle};
 use node_runs::channel::RunLease;
 use node_runs::custodians::SecretSource;
 use node_secrets::{Envelope, Secrets};
@@ -23,7 +22,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const ENDPOINT: Endpoint<Request, Reply> =
-    RegistryTopic::Secrets.endpoint("runs.secrets", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>());
+    Endpoint::binary("runs.secrets", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>())
+        .bytes_max(2 << 20, 2 << 20);
 /// How long an attempt waits for the origin. It covers a planned stop.
 const WAIT_MAX: Duration = Duration::from_secs(40 * 60);
 /// A longer wait is shown as the task's reason.
@@ -73,6 +73,11 @@ impl SecretDelivery {
     /// The secrets of this region's projects.
     pub fn secrets(&self) -> &Secrets {
         &self.secrets
+    }
+
+    /// Serves the other members' calls.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self, |this, from, request| async move { this.respond(from, request).await });
     }
 
     async fn respond(&self, from: MemberId, request: Request) -> Result<Reply, String> {
@@ -182,8 +187,6 @@ impl SecretSource for SecretDelivery {
         }
     }
 }
-
-node_mesh::released_service!(SecretDelivery, ENDPOINT);
 
 #[test]
 fn golden_messages() {

@@ -3,10 +3,10 @@
 
 use super::{Claim, Claims, Disputes, one_line};
 use cpi::ids::MemberId;
-use node_mesh::{Codec, Endpoint};
-use node_registry::transport::RegistryTopic;
+use node_mesh::{Codec, Endpoint, MeshHandle};
 use node_supply::pools::RegionFacts;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 const VERSION: u8 = 1;
@@ -14,8 +14,8 @@ const DISPUTES_MAX: usize = 1_000;
 /// More pools than this never fit a capacity digest.
 const POOLS_MAX: usize = 140;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const ENDPOINT: Endpoint<Notice, ()> = RegistryTopic::Supply
-    .endpoint("supply.notice", Codec::bincode::<VERSION>(), Codec::EMPTY)
+const ENDPOINT: Endpoint<Notice, ()> = Endpoint::binary("supply.notice", Codec::bincode::<VERSION>(), Codec::EMPTY)
+    .bytes_max(2 << 20, 2 << 20)
     .timeout(Duration::from_secs(3));
 
 #[derive(Serialize, Deserialize)]
@@ -38,6 +38,11 @@ pub(super) async fn send(disputes: &Disputes) {
 }
 
 impl Disputes {
+    /// Serves the other members' calls.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self, |this, from, request| async move { this.respond(from, request).await });
+    }
+
     async fn respond(&self, from: MemberId, notice: Notice) -> Result<(), String> {
         if notice.disputes.len() > DISPUTES_MAX || notice.pools.len() > POOLS_MAX {
             return Err("the notice is too long".to_owned());
@@ -54,8 +59,6 @@ impl Disputes {
         Ok(())
     }
 }
-
-node_mesh::released_service!(Disputes, ENDPOINT);
 
 #[test]
 fn golden_messages() {

@@ -10,9 +10,9 @@ use consensus_raft::RegistryHandle;
 use consensus_registry::Recovery;
 use cpi::ids::MemberId;
 use node_mesh::{Codec, Endpoint, MeshHandle};
-use node_registry::transport::RegistryTopic;
 use node_telemetry::spawn::spawn_blocking;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -20,10 +20,10 @@ use tokio_util::sync::CancellationToken;
 /// Format version of an announcement.
 const VERSION: u8 = 1;
 /// The receiver may snapshot its registry before it responds.
-const ENDPOINT: Endpoint<Vec<Recovery>, ()> = RegistryTopic::Epoch
-    .endpoint("membership.epoch", Codec::bincode::<VERSION>(), Codec::EMPTY)
-    .bytes_max(1 << 20, 0)
-    .timeout(Duration::from_secs(30));
+const ENDPOINT: Endpoint<Vec<Recovery>, ()> =
+    Endpoint::binary("membership.epoch", Codec::bincode::<VERSION>(), Codec::EMPTY)
+        .bytes_max(1 << 20, 0)
+        .timeout(Duration::from_secs(30));
 /// Interval for checking which connected members still need the announcement.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The registry counts as healthy if a leader was in contact within this time.
@@ -57,6 +57,11 @@ impl EpochAnnouncements {
     /// Whether the local registry is healthy, in which case no recovery can have been necessary.
     fn is_registry_healthy(&self) -> bool {
         self.registry.freshness().age_ms.is_some_and(|age| u128::from(age) < LEADER_CONTACT_MAX.as_millis())
+    }
+
+    /// Serves the other members' calls.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self, |this, from, request| async move { this.respond(from, request).await });
     }
 
     /// Prepares a switch to the newer epoch, if enough locally known members voted for it.
@@ -111,8 +116,6 @@ impl EpochAnnouncements {
         Ok(())
     }
 }
-
-node_mesh::released_service!(EpochAnnouncements, ENDPOINT);
 
 #[test]
 fn golden_messages() {

@@ -195,7 +195,7 @@ impl Governance {
 }
 
 fn of_join(join: JoinVotes, reader: &RegistryReader, electorate: &Electorate<'_>) -> Facts {
-    // The admitting member's count may be two seconds old, and that of an older release comes without the names.
+    // The admitting member's count may be two seconds old, and arrives before the names.
     let tally = electorate.admission_tally(&join.pending.request, &join.approvers);
     Facts {
         id: join.pending.request,

@@ -4,7 +4,7 @@ use super::Governance;
 use super::describe::period;
 use adapter_contract::sync::lock;
 use consensus_base::time::Timestamp;
-use consensus_registry::governance::{Electorate, VotingStatus};
+use consensus_registry::governance::{ELECTORATE_FROM, Electorate, VotingStatus};
 use consensus_registry::{MemberRecord, RegistryReader};
 use cpi::ids::MemberId;
 use node_api::proposals::{ElectorView, GovernanceView, MarginState, VotingState};
@@ -12,8 +12,6 @@ use node_api::time::{now, rfc3339};
 
 /// The most regions that a message names.
 const NAMES_MAX: usize = 8;
-/// The first release with ring version 8.
-const FIRST_RELEASE: [u32; 2] = [0, 5];
 
 impl Governance {
     /// The electorate and its margin; `None` until this node has a copy of the registry.
@@ -33,10 +31,9 @@ impl Governance {
             has_quorum: self.has_quorum(),
         };
 
-        let is_enforced = self.parts.governor.is_enabled();
         Some(GovernanceView {
-            is_enforced,
-            waits_for: if is_enforced { Vec::new() } else { self.older_or_away() },
+            is_enforced: self.parts.registry.ring_version() >= ELECTORATE_FROM,
+            waits_for: Vec::new(),
             rules: super::rules::view(&reader),
             counted: margin.counted,
             reachable: margin.reachable(),
@@ -86,17 +83,6 @@ impl Governance {
         let peer = self.parts.mesh.peers().into_iter().find(|peer| peer.member == member);
         peer.and_then(|peer| peer.last_seen_ms).unwrap_or(self.started.elapsed().as_millis() as u64)
     }
-
-    fn older_or_away(&self) -> Vec<String> {
-        let peers = self.parts.mesh.peers().into_iter();
-        let blocking = peers.filter(|peer| !peer.connected || peer.agent.as_deref().is_some_and(is_older));
-        blocking.map(|peer| peer.region.to_string()).collect()
-    }
-}
-
-fn is_older(agent: &str) -> bool {
-    let numbers = agent.trim_start_matches("causeway/").split('.').take(2);
-    numbers.map(|number| number.parse().unwrap_or(0)).lt(FIRST_RELEASE)
 }
 
 struct Margin {
@@ -196,11 +182,5 @@ mod tests {
         assert!(advises_waiting(15, Some(60_000)));
         assert!(!advises_waiting(16, Some(60_000)));
         assert!(!advises_waiting(15, None));
-    }
-
-    #[test]
-    fn releases_before_0_5_are_older() {
-        let agents = ["causeway/0.4.0+58c263f", "causeway/0.5.0", "causeway/0.10.1", "causeway/1.0.0"];
-        assert_eq!(agents.map(is_older), [true, false, false, false]);
     }
 }

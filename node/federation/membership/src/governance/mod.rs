@@ -30,7 +30,7 @@ use list::{Listed, Source};
 use node_api::problem::{ApiError, Code};
 use node_api::proposals::{ProposalState, ProposalView, VoteChoice};
 use node_mesh::MeshHandle;
-use node_registry::ring_version::Governor;
+use node_registry::governor::Governor;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 

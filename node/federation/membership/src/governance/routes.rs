@@ -36,7 +36,7 @@ async fn proposal(
     Ok(Json(governance.find(&id)?.into_view()))
 }
 
-/// Votes for or against a proposal, replacing this region's earlier vote. A vote against needs ring version 8 and the
+/// Votes for or against a proposal, replacing this region's earlier vote. A vote against needs the
 /// registry's quorum.
 #[utoipa::path(post, path = "/v1/proposals/{id}/vote", tag = "members", request_body = VoteRequest,
     params(("id" = String, Path, description = "The proposal's id, or its first 8 or more digits")),

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use consensus_base::envelope::{Envelope, Federation, StatementKind};
 use consensus_base::time::Timestamp;
 use consensus_registry::command::JoinRequest;
-use consensus_registry::governance::ELECTORATE_FROM;
 use consensus_registry::{Admission, Command, Genesis, MemberRecord, Refusal, RegistryReader, Response, Standing};
 use cpi::identifier::{CpiError, check_enterprise};
 use cpi::ids::{MemberId, RegionName};
@@ -23,6 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+/// The lowest ring version that a joiner must support, whichever is active. Releases below it cannot exchange tasks with
+/// this one.
+const JOINER_RING_VERSION_MIN: u32 = 9;
 /// Maximum joins waiting for approval at this member.
 const WAITING_MAX: usize = 256;
 /// Maximum approvals stored per join.
@@ -433,8 +435,14 @@ impl AdmissionHandler {
         })
     }
 
-    /// Why the joiner's release could not follow the registry.
+    /// Why the joiner's release cannot be a member.
     fn version_problem(&self, waiting: &Waiting) -> Option<String> {
+        if waiting.ring_version < JOINER_RING_VERSION_MIN {
+            let problem = "this region runs Causeway 0.5 or earlier, which cannot work with this federation: install \
+                           Causeway 0.6 or later, and join again with the same invitation";
+            return Some(problem.to_owned());
+        }
+
         let active = self.registry.reader().summary()?.ring_version;
         (waiting.ring_version < active).then(|| {
             format!(
@@ -478,8 +486,7 @@ pub(super) fn request_of(approval: &Envelope) -> Option<[u8; 32]> {
 impl JoinHandler for AdmissionHandler {
     async fn on_join(&self, peer: JoinPeer, frame: Bytes) -> Result<Bytes, String> {
         let (ask, ring_version) = Ask::from_bytes(&frame).map_err(|error| error.to_string())?;
-        // Only releases before ring version 8 declare none.
-        let response = self.answer(&peer, ask, ring_version.unwrap_or(ELECTORATE_FROM - 1)).await;
+        let response = self.answer(&peer, ask, ring_version).await;
         if let Answer::Refused { reason } = &response {
             let key = node_mesh::peer_name(&peer.transport_key).unwrap_or_default();
             tracing::warn!(peer = %key, reason, "refused join request");

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! admitter --Waiting{joins}-->            every member, repeatedly while a join is pending
-//! admitter --JoinDetails-->               likewise, since 0.5.0: who has approved, and until when it waits
+//! admitter --JoinDetails-->               likewise: who has approved, and until when it waits
 //! admitter <--Approvals{signed here}--    response: that member's approvals of those joins
 //! approver --Approve{approval}-->         the admitter, immediately; if it is offline, its next Waiting collects it
 //! ```
@@ -19,7 +19,6 @@ use consensus_registry::MemberRecord;
 use consensus_registry::command::{Admission, JoinRequest};
 use cpi::ids::MemberId;
 use node_mesh::{Codec, Endpoint, MeshHandle};
-use node_registry::transport::RegistryTopic;
 use node_telemetry::background::Ticks;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,10 +38,10 @@ const JOINS_MAX: usize = 256;
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
 /// A join is forgotten if it has not been announced for this long.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
-const ENDPOINT: Endpoint<ApprovalMessage, Reply> = RegistryTopic::Admission
-    .endpoint("membership.approvals", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>())
-    .bytes_max(NOTE_BYTES_MAX, NOTE_BYTES_MAX)
-    .timeout(Duration::from_secs(10));
+const ENDPOINT: Endpoint<ApprovalMessage, Reply> =
+    Endpoint::binary("membership.approvals", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>())
+        .bytes_max(NOTE_BYTES_MAX, NOTE_BYTES_MAX)
+        .timeout(Duration::from_secs(10));
 const DETAILS: Endpoint<Vec<JoinDetails>, ()> = Endpoint::new("membership.join_details").bytes_max(64 << 10, 64);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,9 +160,10 @@ impl Approvals {
         Some(votes)
     }
 
-    /// Serves the calls that [`Self::serve_peers`] does not, because releases before 0.5.0 lack them.
-    pub fn serve_details(self: Arc<Self>) {
-        self.mesh.clone().serve(DETAILS, self, |approvals, from, all| async move {
+    /// Serves the other members' calls.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self.clone(), |this, from, message| async move { this.respond(from, message).await });
+        mesh.serve(DETAILS, self, |approvals, from, all| async move {
             let mut seen = approvals.seen();
             for details in all {
                 if let Some(remote) = seen.get_mut(&(from, details.request)) {
@@ -311,8 +311,6 @@ impl Approvals {
         })
     }
 }
-
-node_mesh::released_service!(Approvals, ENDPOINT);
 
 #[test]
 fn golden_messages() {

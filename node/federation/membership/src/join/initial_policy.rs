@@ -6,11 +6,9 @@
 use super::{Founding, InitError, Membership, found};
 use crate::proposals::{ProposalDriver, ProposalError};
 use consensus_raft::RegistryHandle;
-use consensus_registry::command::GOVERNANCE_FROM;
 use consensus_registry::governance::{Action, Change, Rules};
-use consensus_registry::{Command, FederationPolicy, Proposal};
+use consensus_registry::{FederationPolicy, Proposal};
 use node_api::members::ApprovalRule;
-use node_identity::{Signer, SignerError};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -36,9 +34,6 @@ pub enum InitialPolicyError {
         #[source]
         source: io::Error,
     },
-    /// A command could not be signed.
-    #[error(transparent)]
-    Sign(#[from] SignerError),
     /// The vote could not be cast.
     #[error(transparent)]
     Vote(#[from] ProposalError),
@@ -75,7 +70,6 @@ pub async fn apply_initial_policy(
     data_dir: &Path,
     membership: &Membership,
     registry: &RegistryHandle,
-    signer: &Signer,
     proposals: &ProposalDriver,
 ) -> Result<(), InitialPolicyError> {
     let path = data_dir.join(FILE);
@@ -86,7 +80,7 @@ pub async fn apply_initial_policy(
     };
     if is_first_replica(membership) {
         let approvals: ApprovalRule = text.trim().parse().map_err(|shape| unusable(io::Error::other(shape)))?;
-        let set = tokio::time::timeout(APPLY_TIMEOUT, set_policy(approvals, registry, signer, proposals));
+        let set = tokio::time::timeout(APPLY_TIMEOUT, set_policy(approvals, registry, proposals));
         set.await.map_err(|_| InitialPolicyError::Timeout)??;
     }
     std::fs::remove_file(&path).map_err(unusable)
@@ -100,7 +94,6 @@ fn is_first_replica(membership: &Membership) -> bool {
 async fn set_policy(
     approvals: ApprovalRule,
     registry: &RegistryHandle,
-    signer: &Signer,
     proposals: &ProposalDriver,
 ) -> Result<(), InitialPolicyError> {
     let policy = FederationPolicy { admission_approvals: approvals.encoded(), ..FederationPolicy::default() };
@@ -108,13 +101,6 @@ async fn set_policy(
         match registry.reader().summary() {
             None => {}
             Some(summary) if summary.policy_revision > 0 || summary.next_member > 2 => return Ok(()),
-            Some(summary) if summary.ring_version < GOVERNANCE_FROM => {
-                let raise = Command::RaiseRingVersion { version: summary.ring_version + 1 };
-                let envelope = signer.seal_command(raise.to_bytes())?.to_bytes();
-                if let Err(error) = registry.propose(envelope, APPLY_TIMEOUT).await {
-                    tracing::debug!(%error, "failed to raise the ring version; will retry");
-                }
-            }
             Some(_) => {
                 match proposals.vote(Proposal::Policy { expected_revision: 0, policy: policy.clone() }, "").await {
                     // The log may hold the decision of an earlier start, which settles this vote.
@@ -132,7 +118,7 @@ async fn set_policy(
 pub struct InitialRules {
     /// The number of Raft voters, if it is not the default.
     pub voters: Option<u32>,
-    /// Any but the default need ring version 8.
+    /// The rules of admission, dormancy and voters.
     pub rules: Rules,
 }
 

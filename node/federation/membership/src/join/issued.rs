@@ -7,7 +7,6 @@
 use super::AdmissionRegistry;
 use super::invitation::Token;
 use consensus_base::time::Timestamp;
-use consensus_registry::command::GOVERNANCE_FROM;
 use consensus_registry::{Command, Refusal};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{MemberId, RegionName};
@@ -161,10 +160,7 @@ impl Invitations {
         self.check_unused(&nonce)?;
         row.revoked = true;
         self.store(nonce, row.clone()).await?;
-        let reader = self.registry.reader();
-        if reader.summary().is_some_and(|summary| summary.ring_version >= GOVERNANCE_FROM)
-            && !reader.is_revoked(self.me, &nonce)
-        {
+        if !self.registry.reader().is_revoked(self.me, &nonce) {
             let envelope = self.signer.seal_command(Command::RevokeInvitation { nonce }.to_bytes())?.to_bytes();
             match self.registry.propose(envelope, COMMIT_WAIT).await.as_ref().map(|response| response.refusal()) {
                 Ok(None) => {}

@@ -75,28 +75,19 @@ pub async fn join(
     token.check(joiner.now, &joiner.place.region, &identity.transport_key())?;
     let request = request(&identity, invitation.federation, invitation.nonce, joiner);
     let ask = Ask { invitation: token.envelope.clone(), request };
-    let mut declares_version = true;
     progress(JoinProgress::Asking { federation: invitation.federation_name.clone() });
 
     let began = Instant::now();
     let mut pause = PAUSE.0;
     loop {
-        let frame = if declares_version { ask.to_declaring_bytes() } else { ask.to_bytes() };
         let asked = node_mesh::ask(
             &identity.transport_seed(),
             &invitation.inviter_transport_key,
             &invitation.inviter_addresses,
-            frame.into(),
+            ask.to_bytes().into(),
             ASK_DEADLINE,
         )
         .await;
-
-        // An inviter before 0.5.0 responds with an error. It may be upgraded while this node waits.
-        if declares_version && matches!(asked, Err(AskError::Answered(_))) {
-            declares_version = false;
-            continue;
-        }
-        declares_version = true;
 
         let ended = match asked {
             Ok(bytes) => match Answer::from_bytes(&bytes).map_err(|_| JoinError::Answer)? {
@@ -137,7 +128,7 @@ pub async fn join(
 }
 
 /// Builds the signed join request, which proves possession of both keys.
-fn request(identity: &Identity, federation: Federation, nonce: [u8; 16], joiner: &Joiner) -> Vec<u8> {
+pub(super) fn request(identity: &Identity, federation: Federation, nonce: [u8; 16], joiner: &Joiner) -> Vec<u8> {
     let claim = JoinRequest::transport_claim(&identity.signing_public(), &nonce);
     let request = JoinRequest {
         invitation_nonce: nonce,

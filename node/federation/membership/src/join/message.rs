@@ -39,22 +39,18 @@ pub(super) enum Answer {
 }
 
 impl Ask {
+    /// Encodes it with the newest ring version that this release supports.
     pub fn to_bytes(&self) -> Vec<u8> {
-        codec::encode(VERSION, self).expect("a request has only plain fields")
-    }
-
-    /// Encodes it with this release's ring version. Members before 0.5.0 cannot decode that.
-    pub fn to_declaring_bytes(&self) -> Vec<u8> {
         codec::encode(DECLARING_VERSION, &(self, RING_VERSION_MAX)).expect("a request has only plain fields")
     }
 
-    /// Decodes either form. The second value is the joiner's ring version, if it has declared one.
-    pub fn from_bytes(bytes: &[u8]) -> Result<(Self, Option<u32>), CodecError> {
-        if bytes.first() != Some(&DECLARING_VERSION) {
-            return Ok((codec::decode(VERSION, bytes, ASK_BYTES_MAX)?, None));
+    /// Decodes the request and the joiner's ring version. That is 0 for a request of format 1, which has none and is decoded
+    /// only so that its sender can be told to upgrade.
+    pub fn from_bytes(bytes: &[u8]) -> Result<(Self, u32), CodecError> {
+        if bytes.first() == Some(&VERSION) {
+            return Ok((codec::decode(VERSION, bytes, ASK_BYTES_MAX)?, 0));
         }
-        let (ask, ring_version) = codec::decode(DECLARING_VERSION, bytes, ASK_BYTES_MAX)?;
-        Ok((ask, Some(ring_version)))
+        codec::decode(DECLARING_VERSION, bytes, ASK_BYTES_MAX)
     }
 }
 

@@ -330,3 +330,29 @@ fn a_federation_is_founded_once() {
     let missing = Membership::load(data.path()).expect_err("none").to_string();
     assert!(missing.contains("causeway init") && missing.contains("member join"), "{missing}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_before_0_6_is_told_to_upgrade_and_can_then_use_the_same_invitation() {
+    let founder = founder().await;
+    let text = founder.invite(None);
+    let token = Token::parse(&text).expect("a token");
+    let invitation = &token.invitation;
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let identity = Identity::load_or_create(&folder.path().join("keys")).expect("created");
+    let dalian = joiner("dalian", TIMEOUT);
+    let request = super::joiner::request(&identity, invitation.federation, invitation.nonce, &dalian);
+    let ask = super::message::Ask { invitation: token.envelope.clone(), request };
+
+    let of_0_4 = consensus_base::codec::encode(1, &ask).expect("encoded");
+    let of_0_5 = consensus_base::codec::encode(2, &(&ask, 8_u32)).expect("encoded");
+    for frame in [of_0_4, of_0_5] {
+        let (seed, key) = (identity.transport_seed(), invitation.inviter_transport_key);
+        let bytes = node_mesh::ask(&seed, &key, &invitation.inviter_addresses, frame.into(), TIMEOUT).await;
+        let answer = super::message::Answer::from_bytes(&bytes.expect("a response")).expect("decoded");
+        let super::message::Answer::Refused { reason } = answer else { panic!("{answer:?}") };
+        assert!(reason.contains("install Causeway 0.6 or later"), "{reason}");
+    }
+
+    join(folder.path(), &text, &dalian, |_| {}).await.expect("admitted");
+}

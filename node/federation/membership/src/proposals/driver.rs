@@ -14,7 +14,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, MemberId};
 use node_identity::{Signer, SignerError};
 use node_mesh::{GossipVerdict, MeshHandle, PeerEvent, Topic};
-use node_registry::ring_version::Governor;
+use node_registry::governor::Governor;
 use node_storage::{Table, tables};
 use node_telemetry::metrics::{Metrics, RefusedReason};
 use rand::seq::IndexedRandom as _;
@@ -177,7 +177,7 @@ impl ProposalDriver {
         }
     }
 
-    /// Submits commands of ring version 8 as this member.
+    /// Submits governance actions as this member.
     pub(crate) fn governor(&self) -> Governor {
         Governor::new(self.registry().clone(), self.0.parts.signer.clone())
     }

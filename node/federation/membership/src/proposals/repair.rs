@@ -6,14 +6,16 @@ use consensus_registry::membership::{VoteRefused, VoteRepairRequest, VoteRepairR
 use cpi::ids::MemberId;
 use governor::{DefaultKeyedRateLimiter, Quota};
 use node_mesh::{CallError, Codec, Endpoint, MeshHandle};
-use node_registry::transport::RegistryTopic;
 use node_telemetry::spawn::spawn_blocking;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A malformed request is `None`, so that it can be counted against its sender.
 const ENDPOINT: Endpoint<Option<VoteRepairRequest>, VoteRepairResponse> =
-    RegistryTopic::Votes.endpoint("membership.votes", REQUEST, RESPONSE).timeout(Duration::from_secs(10));
+    Endpoint::binary("membership.votes", REQUEST, RESPONSE)
+        .bytes_max(2 << 20, 2 << 20)
+        .timeout(Duration::from_secs(10));
 const REQUEST: Codec<Option<VoteRepairRequest>> = Codec::new(
     |it| Ok(it.iter().flat_map(VoteRepairRequest::to_bytes).collect()),
     |it| Ok(VoteRepairRequest::from_bytes(it).ok()),
@@ -107,6 +109,11 @@ impl VoteRepair {
         Self { driver, budget: DefaultKeyedRateLimiter::keyed(quota) }
     }
 
+    /// Serves the other members' calls.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self, |this, from, request| async move { this.respond(from, request).await });
+    }
+
     async fn respond(&self, from: MemberId, request: Option<VoteRepairRequest>) -> Result<VoteRepairResponse, String> {
         if self.budget.check_key(&from).is_err() {
             return Err("too many vote requests: try again later".to_owned());
@@ -124,5 +131,3 @@ impl VoteRepair {
         })
     }
 }
-
-node_mesh::released_service!(VoteRepair, ENDPOINT);

@@ -33,7 +33,7 @@ pub enum WitnessError {
         reason: String,
     },
     /// The federation has no witness.
-    #[error("the registry is a witness only with three voters, and after all members are upgraded")]
+    #[error("the registry is a witness only with three voters")]
     Unsupported,
     /// The registry refused the change.
     #[error("the registry refused the change: {0}")]
@@ -96,8 +96,7 @@ impl Witness {
         while let Some(reply) = replies.next().await {
             match reply {
                 Ok(Reply::Applied { record, response }) => return outcome(record, response),
-                // An older release takes the frame for a malformed join request.
-                Ok(Reply::Unsupported) | Err(AskError::Answered(_)) => is_unsupported = true,
+                Ok(Reply::Unsupported) => is_unsupported = true,
                 Ok(Reply::Failed { reason }) => failure = Some(reason),
                 Err(error) => unreachable = error.to_string(),
             }

@@ -12,10 +12,6 @@ pub use install::{COPY, MOVED};
 pub use serve::WitnessHandler;
 
 use consensus_raft::RegistryHandle;
-use consensus_registry::Command;
-use consensus_registry::witness::PAIRS_FROM;
-use node_registry::interface::Registry;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -25,23 +21,12 @@ const VOTERS_MIN: usize = 3;
 const FEWER_VOTERS_GRACE: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Calls `report` whenever the registry becomes fit or unfit to be the witness, until `stop` is cancelled. Raises the
-/// ring version to [`PAIRS_FROM`] once all members support it.
-pub async fn watch(
-    handle: RegistryHandle,
-    registry: Arc<dyn Registry>,
-    report: impl Fn(bool) + Send,
-    stop: CancellationToken,
-) {
+/// Calls `report` whenever the registry becomes fit or unfit to be the witness, until `stop` is cancelled.
+pub async fn watch(handle: RegistryHandle, report: impl Fn(bool) + Send, stop: CancellationToken) {
     let (mut reported, mut last_fit) = (None, Instant::now());
     let watching = async move {
         loop {
-            let has_voters = handle.status().voters.len() >= VOTERS_MIN;
-            let version = handle.reader().summary().map_or(0, |summary| summary.ring_version);
-            if has_voters && version + 1 == PAIRS_FROM && raise(&handle, &*registry).await {
-                continue;
-            }
-            let is_fit = has_voters && version >= PAIRS_FROM;
+            let is_fit = handle.status().voters.len() >= VOTERS_MIN;
             if is_fit {
                 last_fit = Instant::now();
             }
@@ -55,17 +40,6 @@ pub async fn watch(
         () = stop.cancelled() => {}
         () = watching => {}
     }
-}
-
-/// Returns whether the version is active here now.
-async fn raise(handle: &RegistryHandle, registry: &dyn Registry) -> bool {
-    if handle.ring_version_of_all().await.is_none_or(|all| all < PAIRS_FROM) {
-        return false;
-    }
-    if let Err(error) = registry.submit(Command::RaiseRingVersion { version: PAIRS_FROM }).await {
-        tracing::debug!(%error, "failed to raise the ring version; will retry");
-    }
-    handle.reader().summary().is_some_and(|summary| summary.ring_version >= PAIRS_FROM)
 }
 
 /// Call it before the region stops for a planned switch, so that the registry has a leader meanwhile.

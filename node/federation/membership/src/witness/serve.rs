@@ -5,7 +5,6 @@ use bytes::Bytes;
 use consensus_base::codec;
 use consensus_raft::RegistryHandle;
 use consensus_registry::pair::Record;
-use consensus_registry::witness::PAIRS_FROM;
 use consensus_registry::{Command, Response, Standing, Statement};
 use node_mesh::{JoinHandler, JoinPeer};
 use serde::{Deserialize, Serialize};
@@ -20,7 +19,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) enum Reply {
     /// The change was applied. `record` is at least as new as that.
     Applied { record: Option<Record>, response: Response },
-    /// The ring version is too low.
+    /// The ring version is too low. Only 0.5.0 sends it, which does not raise the version at its start.
     Unsupported,
     /// The change may or may not be committed.
     Failed { reason: String },
@@ -47,9 +46,6 @@ impl WitnessHandler {
         }
         let signer = registry.reader().member_of_key(&statement.key).filter(|it| it.standing != Standing::Expelled);
         let member = signer.ok_or("the signing key belongs to no member")?.member;
-        if registry.reader().summary().is_none_or(|summary| summary.ring_version < PAIRS_FROM) {
-            return Ok(Reply::Unsupported);
-        }
         let committed =
             registry.propose(statement.envelope, COMMIT_TIMEOUT).await.map_err(|error| error.to_string())?;
         if registry.applied_index() < committed.index {

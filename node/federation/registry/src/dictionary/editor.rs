@@ -1,15 +1,15 @@
 //! Submits this member's changes of the dictionary to the registry: additions at once, and the rest as a proposal.
 //!
 //! A change travels as a signed difference. It is published as a whole release instead if it needs no other member's
-//! vote, and either the federation has not reached ring version 8 or the difference does not fit into one command.
+//! vote, and the difference does not fit into one command.
 
 use super::edits::difference_of;
 use super::fields::is_control;
 use super::plan::{Plan, next_release};
 use super::views::change_views;
 use super::{DictionaryService, PublishError, off_thread};
+use crate::governor::{Governor, no_quorum};
 use crate::interface::Registry;
-use crate::ring_version::{Governor, no_quorum};
 use consensus_registry::Response;
 use consensus_registry::governance::{Action, Change, DIFFERENCE_BYTES_MAX};
 use consensus_registry::motion::REASON_CHARS_MAX;
@@ -77,14 +77,7 @@ impl DictionaryEditor {
             return Ok(preview(plan, decides_alone));
         }
 
-        if self.governor.enable().await? {
-            return self.submit(plan, base, reason, decides_alone).await;
-        }
-        if !decides_alone {
-            plan.check_without_ballots()?;
-        }
-        let release = self.publish_whole(plan.whole(), base).await?;
-        Ok(DictionaryChangeOutcome { release: Some(release), ..preview(plan, true) })
+        self.submit(plan, base, reason, decides_alone).await
     }
 
     /// Publishes the `document` that `release` was loaded from. If that needs the votes of other members, applies its
@@ -106,21 +99,12 @@ impl DictionaryEditor {
         })
         .await?;
 
-        let needs_others = !decides_alone && !plan.contested.0.is_empty();
-        if needs_others {
-            plan.check_size()?;
-        }
-
-        // From ring version 8 on, the registry records the publisher.
-        let has_ballots = self.governor.enable().await?;
-        if needs_others && !has_ballots {
-            plan.check_without_ballots()?;
-        }
-        if !needs_others || !has_ballots {
+        if decides_alone || plan.contested.0.is_empty() {
             let view = self.service.publish(&self.registry, document).await?;
             return Ok(ReleaseOutcome::Published(PublishedRelease { view, warnings: plan.warnings }));
         }
 
+        plan.check_size()?;
         let outcome = self.submit(plan, base, String::new(), false).await?;
         let DictionaryChangeOutcome { release: applied_release, applied, proposal, proposed, claims, warnings } =
             outcome;
@@ -148,7 +132,7 @@ impl DictionaryEditor {
         self.registry.reader().electorate().is_some_and(|electorate| electorate.tally(&voters).is_enough())
     }
 
-    /// Commits both parts of `plan`. Needs ring version 8.
+    /// Commits both parts of `plan`.
     async fn submit(
         &self,
         plan: Plan,

@@ -2,9 +2,9 @@
 
 use super::plausibility::warnings_of;
 use super::views::subject_of;
-use consensus_registry::governance::{DIFFERENCE_BYTES_MAX, ELECTORATE_FROM};
+use consensus_registry::governance::DIFFERENCE_BYTES_MAX;
 use cpi::dictionary::Dictionary;
-use cpi::dictionary::difference::{Difference, DifferenceError, EntryChange, TableName};
+use cpi::dictionary::difference::{Difference, DifferenceError, EntryChange};
 use jiff::civil::Date;
 use node_api::problem::{ApiError, Code, FieldError};
 
@@ -55,21 +55,6 @@ impl Plan {
         let detail = format!("the changes that need a vote have {bytes} bytes; the limit is {DIFFERENCE_BYTES_MAX}");
         Err(ApiError::new(Code::TooLarge, detail).hint("Nothing was changed. Propose the changes in several parts."))
     }
-
-    /// Fails if the plan needs a vote that a federation before ring version 8 cannot hold. This program's built-in chips
-    /// need none there, so that `dict upgrade` works while the members upgrade.
-    pub fn check_without_ballots(&self) -> Result<(), ApiError> {
-        let Some(first) = self.contested.0.iter().find(|change| !adds_built_in_chip(change)) else { return Ok(()) };
-
-        let detail = format!(
-            "the change of {} needs the members' vote, and that needs ring version {ELECTORATE_FROM}, which the \
-             federation has not reached",
-            subject_of(first)
-        );
-        let hint = "Nothing was changed. All members must be online and run 0.5.0 or later; `causeway member list` \
-                    shows their versions. Plain additions work meanwhile.";
-        Err(ApiError::new(Code::Conflict, detail).hint(hint))
-    }
 }
 
 /// What the members should know before they vote on `difference`: the names that it claims, and implausible figures.
@@ -85,11 +70,6 @@ fn describe_claim(change: &EntryChange, base: &Dictionary) -> Option<String> {
     }
     let claim = base.claim_of(change)?;
     Some(format!("{} uses {:?}, which identifies {}", subject_of(change), claim.name, claim.code))
-}
-
-fn adds_built_in_chip(change: &EntryChange) -> bool {
-    let built_in = Dictionary::latest().chips.get(change.key()).and_then(|chip| serde_json::to_value(chip).ok());
-    change.table == TableName::Chips && change.before.is_none() && change.after == built_in
 }
 
 /// The release that `difference` makes of `base`.

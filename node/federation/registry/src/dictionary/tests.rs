@@ -126,16 +126,6 @@ fn plain_additions_are_separated_unless_they_depend_on_a_contested_one() {
 }
 
 #[test]
-fn before_ring_version_8_only_built_in_chips_need_no_vote() {
-    let first = Dictionary::first();
-    let upgrade = Plan::new(Difference::between(&first, &Dictionary::latest()), &first, DAY, false);
-    upgrade.check_without_ballots().unwrap();
-
-    let refused = plan(&[set_h800(&json!({ "tdp_w": 650 }))], false).check_without_ballots().unwrap_err();
-    assert!(refused.detail.contains("ring version 8"), "{}", refused.detail);
-}
-
-#[test]
 fn a_proposal_that_is_too_large_is_refused_with_the_limit() {
     let latest = Dictionary::latest();
     let remarks = json!({ "notes": "n".repeat(1_000), "source": "s".repeat(1_000) });

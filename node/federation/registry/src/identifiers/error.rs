@@ -26,11 +26,6 @@ pub enum IdentifierError {
         /// The requested time, if any.
         at_ms: Option<u64>,
     },
-    /// Some member runs a release that cannot store identifiers of a later format version.
-    #[error(
-        "identifiers of a later format version can be registered only after all members run a release that supports storing them"
-    )]
-    RingVersion,
     /// Identifiers cannot be grouped by this.
     #[error("unknown or repeated dimension {dimension:?}: expected class, city, enterprise, chip or service")]
     Dimension {

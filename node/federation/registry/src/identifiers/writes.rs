@@ -33,7 +33,6 @@ impl IdentifierService {
         match (Relayed::parse(text), key) {
             (Ok(Relayed::Newer(newer)), Some(key)) => {
                 let command = Command::RegisterNewer(vec![NewerRegistration { key, text: newer.as_str().to_owned() }]);
-                self.check_ring_version(&command)?;
                 match self.registry.submit(command).await? {
                     Outcome::Pending => Ok(self.pending(key, newer.as_str(), Change::Register, 0)),
                     Outcome::Committed { response, .. } => match response.refusals().next() {
@@ -48,11 +47,6 @@ impl IdentifierService {
             // Without a key, undecodable text fails with the position of the error.
             _ => self.register_many(&[text.to_owned()]).await?.pop().expect("one result for each identifier"),
         }
-    }
-
-    fn check_ring_version(&self, command: &Command) -> Result<(), IdentifierError> {
-        let version = self.registry.reader().summary().map_or(0, |summary| summary.ring_version);
-        if command.ring_version() <= version { Ok(()) } else { Err(IdentifierError::RingVersion) }
     }
 
     /// Registers up to [`REGISTRATIONS_MAX`] identifiers in one signed command. Each succeeds or fails independently;
@@ -141,10 +135,7 @@ impl IdentifierService {
             }
             Ok(cpi) => (cpi.as_str().to_owned(), dictionary.release()),
             // The text cannot be decoded here, so trust the owner that it is the same resource.
-            Err(error) if error.kind == CpiErrorKind::Newer && NewerCpi::parse(text).is_ok() => {
-                self.check_ring_version(&Command::RegisterNewer(Vec::new()))?;
-                (text.to_owned(), 0)
-            }
+            Err(error) if error.kind == CpiErrorKind::Newer && NewerCpi::parse(text).is_ok() => (text.to_owned(), 0),
             Err(error) => return Err(error.into()),
         };
         let command = Command::Revise { key, expected_revision, text: text.clone(), release };

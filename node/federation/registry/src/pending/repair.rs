@@ -1,18 +1,18 @@
 //! Push-pull anti-entropy for pending statements.
 
 use super::driver::PendingDriver;
-use crate::transport::RegistryTopic;
 use consensus_registry::pending::{ClaimRefused, PendingLimits, RepairItem, RepairRequest, RepairResponse};
 use cpi::ids::MemberId;
 use governor::{DefaultKeyedRateLimiter, Quota};
-use node_mesh::{CallError, Codec, Endpoint};
+use node_mesh::{CallError, Codec, Endpoint, MeshHandle};
 use node_telemetry::spawn::spawn_blocking;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A malformed request is `None`, so that it can be counted against its sender.
 const ENDPOINT: Endpoint<Option<RepairRequest>, RepairResponse> =
-    RegistryTopic::Repair.endpoint("registry.repair", REQUEST, RESPONSE).timeout(Duration::from_secs(10));
+    Endpoint::binary("registry.repair", REQUEST, RESPONSE).bytes_max(2 << 20, 2 << 20).timeout(Duration::from_secs(10));
 const REQUEST: Codec<Option<RepairRequest>> = Codec::new(
     |it| Ok(it.iter().flat_map(RepairRequest::to_bytes).collect()),
     |it| Ok(RepairRequest::from_bytes(it).ok()),
@@ -103,7 +103,16 @@ impl PendingRepair {
         Self { driver, budget: DefaultKeyedRateLimiter::keyed(quota) }
     }
 
-    async fn respond(&self, from: MemberId, request: Option<RepairRequest>) -> Result<RepairResponse, String> {
+    /// Serves the other members' calls.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self, |this, from, request| async move { this.respond(from, request).await });
+    }
+
+    pub(super) async fn respond(
+        &self,
+        from: MemberId,
+        request: Option<RepairRequest>,
+    ) -> Result<RepairResponse, String> {
         if self.budget.check_key(&from).is_err() {
             return Err("too many repair requests: ask later".to_owned());
         }
@@ -126,5 +135,3 @@ impl PendingRepair {
         })
     }
 }
-
-node_mesh::released_service!(PendingRepair, ENDPOINT);

@@ -8,7 +8,7 @@ use consensus_registry::{Command, Registration};
 use cpi::identifier::Cpi;
 use cpi::ids::MemberId;
 use node_identity::Identity;
-use node_mesh::{FrameHandler as _, GossipVerdict, StreamClass};
+use node_mesh::GossipVerdict;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -131,10 +131,7 @@ async fn invalid_and_excessive_repair_requests_are_rejected() {
     let node = SingleNode::start(folder.path()).await;
     let driver = node.pending_driver(2);
     let repair = PendingRepair::new(driver.clone());
-    let ask = async |request: RepairRequest| {
-        let response = repair.on_request(MemberId(3), StreamClass::Registry, request.to_bytes().into()).await;
-        response.map(|response| RepairResponse::from_bytes(&response).expect("an answer"))
-    };
+    let ask = async |request: RepairRequest| repair.respond(MemberId(3), Some(request)).await;
     let item = |envelope| RepairItem { age_ms: 5, envelope };
     let good = item(node.registration(1, ENTERPRISE));
     let mut forged = item(node.registration(2, ENTERPRISE));
@@ -151,7 +148,7 @@ async fn invalid_and_excessive_repair_requests_are_rejected() {
         panic!("unexpected response type");
     };
     assert_eq!((items.len(), wanted.len()), (1, 0));
-    let broken = repair.on_request(MemberId(3), StreamClass::Registry, bytes::Bytes::from_static(b"\x01\xff")).await;
+    let broken = repair.respond(MemberId(3), RepairRequest::from_bytes(b"\x01\xff").ok()).await;
     assert!(broken.is_err());
     // A peer that floods requests is rate-limited.
     let mut refusal = None;

@@ -23,7 +23,6 @@ pub(super) async fn check(findings: &mut Findings, client: &Client, members: &[M
     {
         check_margin(findings, &governance, &policy);
         check_own_probation(findings, &governance, members);
-        check_enforcement(findings, &governance);
         check_rules(findings, &governance, &policy);
         check_proposals(findings, &proposal::open(client).await);
     }
@@ -73,20 +72,6 @@ fn check_own_probation(findings: &mut Findings, governance: &GovernanceView, mem
         Some(end) => findings.add("probation", Some(true), format!("{facts} before {end}"), ""),
         None => findings.add("probation", None, format!("{facts}: a member objects"), "causeway proposal list"),
     }
-}
-
-fn check_enforcement(findings: &mut Findings, governance: &GovernanceView) {
-    if governance.is_enforced || governance.need <= 1 {
-        return;
-    }
-
-    let rule = "one member can still change the dictionary: the rule that this needs a vote waits for ring version 8";
-    if governance.waits_for.is_empty() {
-        return findings.add("ring version", None, rule, "wait: the registry's leader raises it by itself");
-    }
-
-    let facts = format!("{rule}, which waits for {}", governance.waits_for.join(", "));
-    findings.add("ring version", None, facts, "have those members upgrade to 0.5.0 or later and come online");
 }
 
 fn check_rules(findings: &mut Findings, governance: &GovernanceView, policy: &PolicyView) {
@@ -195,16 +180,6 @@ mod tests {
             check_rules(&mut findings, &governance, &complete(json!({ "voters": voters })));
             assert_eq!(findings.0.iter().map(|finding| finding.check.as_str()).collect::<Vec<_>>(), expected);
         }
-    }
-
-    #[test]
-    fn a_rule_that_waits_for_the_ring_version_names_the_members() {
-        let waits_for = vec!["lyon".to_owned()];
-        let governance = GovernanceView { is_enforced: false, waits_for, ..federation("sufficient", &[None; 3]) };
-
-        let mut findings = Findings(Vec::new());
-        check_enforcement(&mut findings, &governance);
-        assert!(findings.0[0].facts.contains("dictionary") && findings.0[0].facts.ends_with("lyon"));
     }
 
     #[test]

@@ -17,10 +17,11 @@ use futures::future::{BoxFuture, Shared};
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_artifacts::{FetchError, PinOwner};
+use node_mesh::MeshHandle;
 use node_runs::custodians::Checkpoint;
 use node_telemetry::spawn::spawn_task;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// How long a request waits for a transfer before it reports that the transfer continues.
@@ -397,6 +398,11 @@ impl TaskCheckpoints {
         ))
     }
 
+    /// Serves the other members' calls.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self, |this, from, request| async move { this.respond(from, request).await });
+    }
+
     async fn respond(&self, from: MemberId, request: Request) -> Result<Reply, String> {
         match request {
             Request::Reserved => Err("unknown request".to_owned()),
@@ -417,8 +423,6 @@ impl TaskCheckpoints {
         }
     }
 }
-
-node_mesh::released_service!(TaskCheckpoints, ENDPOINT);
 
 #[test]
 fn golden_messages() {

@@ -42,7 +42,6 @@ use node_api::time::rfc3339;
 use node_artifacts::ArtifactFetcher;
 use node_membership::known::KnownMembers;
 use node_mesh::{Codec, Endpoint};
-use node_registry::transport::RegistryTopic;
 use node_runs::channel::RunLease;
 use node_runs::custodians::{Checkpoint, CheckpointTransfer, SavingRun};
 use node_telemetry::spawn::spawn_blocking;
@@ -55,7 +54,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 const ENDPOINT: Endpoint<Request, Reply> =
-    RegistryTopic::Checkpoints.endpoint("runs.checkpoints", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>());
+    Endpoint::binary("runs.checkpoints", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>())
+        .bytes_max(2 << 20, 2 << 20);
 /// From the bound run to each custodian.
 const OFFER: Endpoint<Offer, OfferReply> = Endpoint::new("runs.checkpoint_offer");
 /// How long a search waits for further custodians after a majority has responded. One of them may have a later

@@ -3,15 +3,14 @@
 use super::Tickets;
 use cpi::ids::MemberId;
 use node_mesh::{CallError, Codec, Endpoint, MeshHandle};
-use node_registry::transport::RegistryTopic;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 const VERSION: u8 = 1;
-const ENDPOINT: Endpoint<Request, Reply> = RegistryTopic::Tickets
-    .endpoint("tickets", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>())
-    .bytes_max(16 << 10, 16 << 10);
+const ENDPOINT: Endpoint<Request, Reply> =
+    Endpoint::binary("tickets", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>()).bytes_max(16 << 10, 16 << 10);
 
 /// The encoding is positional, so add variants only at the end.
 #[derive(Serialize, Deserialize)]
@@ -45,6 +44,11 @@ enum Reply {
 }
 
 impl Tickets {
+    /// Serves the other members' calls.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self, |this, from, request| async move { this.respond(from, request).await });
+    }
+
     async fn respond(&self, _: MemberId, request: Request) -> Result<Reply, String> {
         match request {
             Request::Endpoint => self.endpoints.own().await.map(Reply::Endpoint),
@@ -53,8 +57,6 @@ impl Tickets {
         }
     }
 }
-
-node_mesh::released_service!(Tickets, ENDPOINT);
 
 #[test]
 fn golden_messages() {
