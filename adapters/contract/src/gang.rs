@@ -52,7 +52,7 @@ pub fn specialize(request: &mut RunRequest, rank: u32, first_address: String) {
     }
 }
 
-/// Specializes the uploads of a gang for one rank. A rank of an earlier release would overwrite those of rank 0.
+/// Specializes the uploads of a gang for one rank. Without chunks, only rank 0 uploads.
 pub fn specialize_uploads(request: &RunRequest, options: &mut crate::job::RunOptions, rank: u32) {
     if rank == 0 {
         return;

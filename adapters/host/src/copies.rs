@@ -12,8 +12,8 @@
 //! it lacks the latest count                     admitted unless the original returns soon: a restored disk
 //! ```
 //!
-//! The node's count may therefore lag, as after a crash or a restore. Release 0.4.0 has no count, so its copies are
-//! remembered by their addresses.
+//! The node's count may therefore lag, as after a crash or a restore. While the original has no count, its
+//! copies are remembered by their addresses.
 
 use crate::client::status_text;
 use crate::instance::{Instance, Place};
@@ -45,7 +45,7 @@ pub struct Lineage {
     mark: Option<Mark>,
     /// The last marks of refused copies, oldest first. All copies of one image have the same.
     copies: Vec<Mark>,
-    /// The addresses of refused copies that no count gives away, because they or the original are of release 0.4.0.
+    /// The addresses of refused copies that no count gives away, because the original had none.
     barred: Vec<IpAddr>,
 }
 
@@ -87,21 +87,20 @@ pub struct RefusedCopy {
     pub evidence: CopyEvidence,
 }
 
-/// One side of a comparison. `report` is `None` for a worker of release 0.4.0.
+/// One side of a comparison.
 struct Claimant {
     address: IpAddr,
-    report: Option<LineageReport>,
+    report: LineageReport,
 }
 
 impl Claimant {
-    fn last_mark(&self) -> Option<Mark> {
-        let last = self.report.as_ref()?.marks.last();
-        Some(last.map_or_else(Mark::default, |last| Mark { process: last.process, count: last.count }))
+    fn last_mark(&self) -> Mark {
+        self.report.marks.last().map_or_else(Mark::default, |last| Mark { process: last.process, count: last.count })
     }
 
     /// The last mark, if it has ever stored one.
     fn stored_mark(&self) -> Option<Mark> {
-        self.last_mark().filter(|mark| *mark != Mark::default())
+        Some(self.last_mark()).filter(|mark| *mark != Mark::default())
     }
 }
 
@@ -112,24 +111,23 @@ impl Lineage {
         coarse(self) != coarse(stored) || self.copies != stored.copies || self.barred != stored.barred
     }
 
-    /// Whether `claimant` has the latest count. `None` if either side has no count to go by.
+    /// Whether `claimant` has the latest count. `None` if no count is known.
     fn is_current(&self, claimant: &Claimant) -> Option<bool> {
-        let (known, report) = self.mark.zip(claimant.report.as_ref())?;
-        Some(report.marks.iter().any(|mark| mark.process == known.process && mark.count >= known.count))
+        let known = self.mark?;
+        Some(claimant.report.marks.iter().any(|mark| mark.process == known.process && mark.count >= known.count))
     }
 
     fn is_known_copy(&self, claimant: &Claimant) -> bool {
-        let has_copied_mark = claimant.last_mark().is_some_and(|mark| self.copies.contains(&mark));
+        let has_copied_mark = self.copies.contains(&claimant.last_mark());
         self.is_current(claimant) != Some(true) && (has_copied_mark || self.barred.contains(&claimant.address))
     }
 
-    /// Remembers `copy` by something that `original` does not share, also after an upgrade.
+    /// Remembers `copy` by something that `original` does not share.
     fn remember(&mut self, copy: &Claimant, original: &Claimant) {
-        let has_count = original.stored_mark().is_some();
-        match copy.last_mark() {
-            Some(mark) if has_count => push_bounded(&mut self.copies, mark),
-            _ if has_count || copy.address != original.address => push_bounded(&mut self.barred, copy.address),
-            _ => {}
+        if original.stored_mark().is_some() {
+            push_bounded(&mut self.copies, copy.last_mark());
+        } else if copy.address != original.address {
+            push_bounded(&mut self.barred, copy.address);
         }
     }
 }
@@ -160,7 +158,7 @@ impl State {
         if self.lineage.is_known_copy(claimant) {
             return Verdict::Refuse(CopyEvidence::Known);
         }
-        if claimant.report.as_ref().is_some_and(|report| report.is_in_use) {
+        if claimant.report.is_in_use {
             return Verdict::Refuse(CopyEvidence::Running);
         }
 
@@ -276,9 +274,8 @@ impl CopyGuard {
     /// Keeps the admitted `instance` ahead of its copies.
     pub(crate) async fn follow(&self, setting: &Setting, instance: &Instance) {
         while !instance.is_gone() {
-            if self.advance(instance).await.is_ok_and(|claimant| claimant.report.is_none()) {
-                return;
-            }
+            // A failed call is repeated, and heartbeats notice a lost connection.
+            let _ = self.advance(instance).await;
             tokio::time::sleep(ADVANCE_INTERVAL.max(setting.heartbeat())).await;
         }
     }
@@ -288,9 +285,10 @@ async fn identify(instance: &Instance, query: LineageQuery) -> Result<Claimant, 
     let Place::Peer(peer) = instance.place else { return Err(Status::internal("it has not dialled in")) };
     let mut client = instance.client();
 
+    // The service is optional, and a plugin without it has no count.
     let report = match client.lineages.identify(query).await {
-        Err(status) if status.code() == Code::Unimplemented => None,
-        response => Some(response?.into_inner()),
+        Err(status) if status.code() == Code::Unimplemented => LineageReport::default(),
+        response => response?.into_inner(),
     };
     Ok(Claimant { address: peer.ip().to_canonical(), report })
 }
@@ -304,11 +302,7 @@ mod tests {
 
     fn current(host: u8, marks: &[(u64, u64)]) -> Claimant {
         let marks = marks.iter().map(|&(process, count)| LineageMark { process, count }).collect();
-        Claimant { report: Some(LineageReport { marks, is_in_use: false }), ..released(host) }
-    }
-
-    fn released(host: u8) -> Claimant {
-        Claimant { address: IpAddr::from([192, 0, 2, host]), report: None }
+        Claimant { address: IpAddr::from([192, 0, 2, host]), report: LineageReport { marks, is_in_use: false } }
     }
 
     fn knowing(process: u64, count: u64) -> State {
@@ -324,8 +318,7 @@ mod tests {
         assert_eq!(judge(&[(70, 5)]), Admit, "a restart or a move");
         assert_eq!(judge(&[(70, 6)]), Admit, "a lost reply");
         assert_eq!(judge(&[(70, 9), (71, 16), (72, 70)]), Admit, "a restored node");
-        assert_eq!(State::default().judge_alone(&current(9, &[]), now), Admit, "an upgrade");
-        assert_eq!(knowing(70, 5).judge_alone(&released(9), now), Admit, "a downgrade");
+        assert_eq!(State::default().judge_alone(&current(9, &[]), now), Admit, "a new worker");
     }
 
     #[test]
@@ -351,7 +344,7 @@ mod tests {
         let stored = state.lineage.clone();
         assert!(!knowing(70, 7).lineage.supersedes(&stored));
 
-        for copy in [current(1, &[]), current(1, &[(70, 5)]), released(1)] {
+        for copy in [current(1, &[]), current(1, &[(70, 5)])] {
             state.lineage.remember(&copy, &original);
             assert_eq!(state.judge_alone(&copy, now), Refuse(Known));
             assert_eq!(state.judge_alone(&copy, now + TAKEOVER_DELAY * 100), Refuse(Known));
@@ -371,7 +364,7 @@ mod tests {
     #[test]
     fn a_copy_on_the_machine_of_a_running_original_is_refused() {
         let mut copy = current(1, &[(70, 5)]);
-        copy.report.as_mut().unwrap().is_in_use = true;
+        copy.report.is_in_use = true;
         assert_eq!(knowing(70, 5).judge_alone(&copy, Instant::now()), Refuse(Running));
     }
 
@@ -379,13 +372,11 @@ mod tests {
     fn copies_of_a_worker_without_a_count_are_barred_unless_they_share_its_address() {
         let mut state = State::default();
         let now = Instant::now();
-        for copy in [released(1), current(1, &[]), released(2)] {
-            state.lineage.remember(&copy, &released(1));
+        for copy in [current(1, &[]), current(2, &[])] {
+            state.lineage.remember(&copy, &current(1, &[]));
         }
 
-        assert_eq!(state.judge_alone(&released(1), now), Admit);
-        assert_eq!(state.judge_alone(&current(1, &[]), now), Admit, "the upgraded original");
-        assert_eq!(state.judge_alone(&released(2), now), Refuse(Known));
+        assert_eq!(state.judge_alone(&current(1, &[]), now), Admit);
         assert_eq!(state.judge_alone(&current(2, &[]), now), Refuse(Known));
     }
 }

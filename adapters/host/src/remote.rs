@@ -149,7 +149,7 @@ impl Adapter for PluginAdapter {
         let mut report =
             self.call_slowly("check_host", extra_ms, proto::ChecksRequest::from(request.clone()), get).await?;
 
-        // A worker of release 0.3.0 has only the service `Host`.
+        // A plugin may have only the service `Host`.
         if report.host.is_none() {
             let get = |mut client: Client, request| async move { or_default(client.host.check_host(request).await) };
             report.host = Some(self.call_slowly("check_host", extra_ms, proto::HostRequest::from(request), get).await?);
@@ -228,7 +228,7 @@ impl Adapter for PluginAdapter {
             drop(self.unit.take(None).await?);
         }
         let can = self.capabilities();
-        // A plugin from an older release would ignore volumes and ranks, and run the task anyway.
+        // A plugin without volumes and ranks would ignore them, and run the task anyway.
         if !request.volumes.is_empty() && can.volumes == VolumePlace::None {
             return Err(AdapterError::unsupported("provide volumes to runs"));
         }

@@ -1,7 +1,7 @@
 //! The host's part in workers: plain machines that run the `local` plugin and dial in, each as a plugin of its own.
 
 use crate::authority::Authority;
-use crate::client::{Client, or_default};
+use crate::client::Client;
 use crate::config::{Launch, Limits, PluginSpec};
 use crate::copies::{CopyGuard, Lineage};
 use crate::enrolment::{Enrolment, worker_plugin};
@@ -24,8 +24,7 @@ pub const WORKER_POOL: &str = "worker";
 /// The most runs in one `RenewRuns` call.
 const RENEWALS_MAX: usize = 1024;
 
-/// What a node sends to its workers as their plugin configuration. Workers before 0.5.0 ignore it, and a worker's own
-/// configuration takes precedence.
+/// What a node sends to its workers as their plugin configuration. A worker's own configuration takes precedence.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WorkerSettings {
@@ -55,12 +54,8 @@ impl PluginHost {
         self
     }
 
-    /// Accepts connections from the worker `name`. Its run events go to `events`.
-    pub fn add_worker(&self, name: &str, events: broadcast::Sender<RunEvent>) -> PluginAdapter {
-        self.add_known_worker(name, Lineage::default(), events)
-    }
-
-    /// Like [`Self::add_worker`], and refuses the copies of its folder that `lineage` gives away.
+    /// Accepts connections from the worker `name`, and refuses the copies of its folder that `lineage` gives away. Its run
+    /// events go to `events`.
     pub fn add_known_worker(&self, name: &str, lineage: Lineage, events: broadcast::Sender<RunEvent>) -> PluginAdapter {
         let spec = PluginSpec {
             name: worker_plugin(name),
@@ -110,14 +105,16 @@ impl PluginAdapter {
         &self.unit.copies
     }
 
-    /// Renews the leases of a worker's runs to `until`, with one call if it is able to. Returns those that it renewed.
+    /// Renews the leases of a worker's runs to `until`. Returns those that it renewed.
     pub async fn renew_on_worker(&self, keys: &[RunKey], until: Instant) -> Vec<RunKey> {
         let ttl_ms = || (until.saturating_duration_since(Instant::now()).as_millis() as u64).max(1);
         let mut renewed = Vec::new();
         for keys in keys.chunks(RENEWALS_MAX) {
             let wire: Vec<proto::RunKey> = keys.iter().copied().map(proto::RunKey::from).collect();
             let request = proto::RenewRunsRequest { keys: wire, ttl_ms: ttl_ms() };
-            let call = |mut client: Client, request| async move { or_default(client.host.renew_runs(request).await) };
+            let call = |mut client: Client, request| async move {
+                client.host.renew_runs(request).await.map(tonic::Response::into_inner)
+            };
             let reply: proto::RenewRunsReply = match self.call("renew_runs", request, call).await {
                 Ok(reply) => reply,
                 Err(error) => {
@@ -125,13 +122,7 @@ impl PluginAdapter {
                     continue;
                 }
             };
-            let mut results = reply.renewed;
-            // A worker of an earlier release lacks the call.
-            if results.is_empty() {
-                let renewals: Vec<_> = keys.iter().map(|key| self.renew(*key, ttl_ms())).collect();
-                results = futures::future::join_all(renewals).await.iter().map(Result::is_ok).collect();
-            }
-            renewed.extend(keys.iter().zip(results).filter_map(|(key, is_renewed)| is_renewed.then_some(*key)));
+            renewed.extend(keys.iter().zip(reply.renewed).filter_map(|(key, is_renewed)| is_renewed.then_some(*key)));
         }
         renewed
     }

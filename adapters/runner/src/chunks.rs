@@ -1,14 +1,12 @@
-//! Serves `RunChunks`, which passes a runner's calls to the region's store, and converts orders for runners without it.
+//! Serves `RunChunks`, which passes a runner's calls to the region's store.
 
 use crate::gateway::RunnerGateway;
 use crate::inner::Inner;
 use crate::{is_token, proto};
-use adapter_contract::chunks::{CHUNKS_VARIABLE, StoreLink, StoreMessage};
+use adapter_contract::chunks::{StoreLink, StoreMessage};
 use adapter_contract::contract::RunKey;
 use adapter_contract::run_key::key_of;
 use adapter_contract::sync::lock;
-use adapter_files::checkpoint::{RESTORED_INPUT, restored_in_chunks};
-use adapter_files::delivery::restore::write_archive;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
@@ -67,26 +65,6 @@ impl Inner {
     fn store(&self, key: &RunKey) -> io::Result<Arc<dyn StoreLink>> {
         let store = lock(&self.stores).get(key).and_then(std::sync::Weak::upgrade);
         store.ok_or_else(|| io::Error::other("the node has not found the run again since its restart"))
-    }
-
-    /// Makes all ranks of a run use archives, because a runner of an earlier release is among them. Blocking.
-    pub fn use_archives(&self, key: &RunKey) -> io::Result<()> {
-        let Some(turn) = self.with_live_gang(key, |gang| Arc::clone(&gang.converting)) else { return Ok(()) };
-        let _one = lock(&turn);
-        let folder = self.folder(key);
-        let mut record = folder.record()?;
-        if record.request.env.remove(CHUNKS_VARIABLE).is_none() {
-            return Ok(());
-        }
-
-        if let Some(input) = record.request.inputs.iter_mut().find(|input| input.path == RESTORED_INPUT)
-            && let Some(archive) = record.options.archives.last()
-            && let Some(restore) = restored_in_chunks(archive, &input.source)
-        {
-            input.source.set_extension("tar");
-            input.digest = write_archive(&restore, &input.source, self.store(key)?.as_ref())?;
-        }
-        folder.replace_record(&record)
     }
 }
 

@@ -4,13 +4,11 @@ use crate::config::GatewayConfig;
 use crate::deliveries::DeliveryRequest;
 use crate::proto;
 use crate::record::GatewayRecord;
-use adapter_contract::chunks::CHUNKS_FEATURE;
 use adapter_contract::contract::{RunEnd, Usage};
 use adapter_contract::{gang_policy, steady_ms};
 use adapter_files::checkpoint::gang::GangProgress;
 use consensus_gang::{Coordinator, EndCause, Journal, RankReport, Verdict};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::JobFeatures;
 use std::sync::{Arc, Mutex};
 
 /// The gateway's state for one rank.
@@ -24,8 +22,6 @@ pub(super) struct Rank {
     pub attended: Option<u64>,
     /// The address that its runner has reported.
     pub address: String,
-    /// Its runner is of a release without chunks.
-    pub needs_archives: bool,
     pub end: Option<RunEnd>,
     /// The connection during which it last reported the state of its checkpoints.
     pub reported_on: Option<u64>,
@@ -48,8 +44,6 @@ pub(super) struct Gang {
     /// The platform last showed the job in its queue.
     pub is_queued: bool,
     pub checkpoints: Arc<Mutex<GangProgress>>,
-    /// Held while its order is converted for a runner without chunks.
-    pub converting: Arc<Mutex<()>>,
 }
 
 /// The journal with which a run begins.
@@ -72,7 +66,6 @@ impl Gang {
             job_usage: None,
             is_queued: false,
             checkpoints: Arc::default(),
-            converting: Arc::default(),
         }
     }
 
@@ -99,7 +92,6 @@ impl Gang {
         }
 
         one.attended = Some(connection);
-        one.needs_archives = !JobFeatures(hello.job_features).contains(CHUNKS_FEATURE);
         one.address.clone_from(&hello.address);
         self.is_queued = false;
         Ok(one.bound)

@@ -77,7 +77,7 @@ fn state_of(
     let (report, found) = (read_report(folder), latest(folder));
     let (sequence, mut rank) = (found.as_ref().map_or(0, |found| found.sequence), RankCheckpoint::default());
     rank.is_stale = !is_current && report.as_ref().is_some_and(|report| !report.has_ended);
-    // A runner of an earlier release reports nothing, and saves only as rank 0.
+    // Until a rank's first report, its stored checkpoint is all that is known.
     let report = report.unwrap_or(Report { sequence, saves: sequence, is_behind: false, has_ended: false });
     (rank.sequence, rank.saves) = (sequence, report.saves);
     (rank.is_behind, rank.has_ended) =

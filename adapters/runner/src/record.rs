@@ -82,12 +82,6 @@ impl GatewayFolder {
         write_synced(&self.0.join(REQUEST), record)
     }
 
-    pub fn replace_record(&self, record: &GatewayRecord) -> io::Result<()> {
-        let path = self.0.join(REQUEST);
-        adapter_contract::vault::replace_file(&path, &serde_json::to_vec(record)?)?;
-        mirror::flush(&path)
-    }
-
     /// Loads the run; `None` if the folder's name is not a run name.
     pub fn read(&self) -> io::Result<Option<Found>> {
         let name = self.0.file_name().and_then(|name| name.to_str()).unwrap_or_default();

@@ -59,7 +59,7 @@ impl RunnerGateway {
             _ => return Err(Refusal::NotRunning.because("the run has not started, is frozen or has ended")),
         }
         let carrier = lock(&self.inner.tunnels).get(&(key, rank)).filter(|carrier| !carrier.is_closed()).cloned();
-        let why = "the run's causeway-runner is not connected, or is a release without exec";
+        let why = "the run's causeway-runner is not connected";
         let carrier = carrier.ok_or_else(|| Refusal::Unavailable.because(why))?;
         carrier.open(&target).await
     }

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 /// Why a replica on several servers has not.
 pub const RANKS_SHARE_NETWORK: &str = "its ranks must reach each other";
-/// A virtual file of the entry server. It holds that cause, or is empty. A release before 0.4.0 does not find it.
+/// A virtual file of the entry server. It holds that cause, or is empty.
 pub const SHARED_NETWORK_FILE: &str = "/proc/causeway/shared-network";
 
 /// The entries of a folder in a run, as the target `Folder` sends them.

@@ -85,7 +85,6 @@ pub fn add_defaults(variables: &mut Variables, command: &[String], port: &Port) 
     let port = number(variables, "MASTER_PORT").or(number(variables, "PET_MASTER_PORT")).unwrap_or(port.number);
     let port = usize::from(port);
     let mut defaults = vec![("PYTHONUNBUFFERED", 1), ("MASTER_PORT", port), ("PET_MASTER_PORT", port)];
-    // The gateway of an earlier release does not send the cores.
     if let Some(cores) = number::<usize>(variables, CPUS) {
         // A pool may declare more cores than its machine has.
         let cores = std::thread::available_parallelism().map_or(cores, |present| cores.min(present.get()));

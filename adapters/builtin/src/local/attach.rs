@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 
-/// A supervisor of an earlier release never confirms an extension.
+/// A supervisor whose run is ending does not confirm an extension.
 const EXTEND_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -40,7 +40,7 @@ impl Runs {
             ErrorKind::NotFound if !run.path(folder::CONTROL).exists() => {
                 Refusal::NotRunning.because("the run is still starting, or is already ending; try again")
             }
-            ErrorKind::NotFound => Refusal::Unsupported.because("the run was started by a release without exec"),
+            ErrorKind::NotFound => Refusal::Unsupported.because("the run has no process causeway-entry"),
             ErrorKind::ConnectionRefused => {
                 Refusal::NotRunning.because("the run is ending, or its process causeway-entry was killed")
             }
@@ -56,7 +56,7 @@ impl Runs {
         let deadline = Instant::now() + EXTEND_TIMEOUT;
         while !folder::read_json::<u64>(Path::new(&path)).is_ok_and(|confirmed_ms| confirmed_ms >= limit_ms) {
             if Instant::now() >= deadline {
-                return Err(Refusal::Unsupported.because("the run is ending, or was started by an earlier release"));
+                return Err(Refusal::Unsupported.because("the run is ending"));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -133,17 +133,13 @@ mod tests {
         let mut env = own.clone();
         RunRole::Batch.assign(&mut env);
 
-        compat::hide_from_older_runner(&mut env);
-        assert!(!env.contains_key("CW_STREAMED_OUTPUT"));
-        compat::restore_hidden(&mut env);
-
         assert_eq!(RunRole::of(&env), RunRole::Batch);
         env.remove(ROLE_VARIABLE);
         assert_eq!(env, own);
     }
 
     #[test]
-    fn a_run_of_an_older_node_has_the_role_that_its_variables_imply() {
+    fn a_run_without_a_role_has_the_one_that_its_variables_imply() {
         assert_eq!(RunRole::of(&variables(&[])), RunRole::Batch);
         assert!(RunRole::of(&variables(&["SERVICE_REPLICA", "SERVICE_OWN_NETWORK"])).wants_own_network());
     }

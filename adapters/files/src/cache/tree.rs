@@ -20,7 +20,7 @@ const SYNCED_SINGLY_MAX: u64 = 64;
 pub(super) const LARGE_BYTES: u64 = 64 << 20;
 const LARGE_FILES_MAX: usize = 500;
 const LARGE_PATH_BYTES_MAX: usize = 700;
-/// An archive ends after this many bytes or entries. Workers of earlier releases unpack at most a million.
+/// An archive ends after this many bytes or entries.
 const ARCHIVE_BYTES: u64 = 64 << 30;
 const ARCHIVE_ENTRIES: u64 = 500_000;
 /// The space that is reserved for an entry of a listing.

@@ -1,5 +1,5 @@
-//! Saves a run's checkpoint folder without files that are half written: as chunks (`cut`) or, for a node of an
-//! earlier release, as a tar archive.
+//! Saves a run's checkpoint folder without files that are half written: as chunks (`cut`) or, if the run does not
+//! move chunks, as a tar archive.
 //!
 //! The folder is packed into a *draft* if no process has one of its files open for writing, and nothing changes
 //! meanwhile. Logs and databases (`open_files`) are exempt. The draft is published once the command has outlived the last write, so that

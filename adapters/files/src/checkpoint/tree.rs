@@ -168,7 +168,7 @@ pub(super) struct Listing {
     pub captured: HashMap<PathBuf, Captured>,
     /// Whether a change of a database is a save, and not just a log.
     pub counts_databases: bool,
-    /// Links that leave the folder are saved in an encoded form, which releases before 0.5.0 do not decode.
+    /// Links that leave the folder are saved in an encoded form.
     pub keeps_outside_links: bool,
     /// How many levels the folder is below the run's folder.
     depth: usize,

@@ -16,13 +16,12 @@ use super::send::read_verified;
 use super::spool::Spool;
 use super::{BATCH_CHUNKS, TRANSFER_THREADS, invalid, shards};
 use crate::archive::tree::{Folder, kind};
-use crate::archive::{self, ArchiveError, Limits, UnpackOptions, data_blocks, to_file};
+use crate::archive::{self, ArchiveError, Limits, UnpackOptions, data_blocks};
 use crate::ranks::VARIANTS;
 use crate::space::{Claim, Ledger};
 use crate::store::{Chunk, Content, Entry, FolderManifest, for_each, read_archive};
 use adapter_contract::chunks::{PartName, Restore, StoreLink};
 use adapter_contract::sync::lock;
-use cpi::ids::ContentDigest;
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
 use std::fs::{File, Permissions};
 use std::io;
@@ -279,17 +278,4 @@ fn move_contents(from: &Folder, to: &Folder, owner: Option<u32>) -> io::Result<(
         }
     }
     Ok(())
-}
-
-/// Writes a checkpoint as a tar archive, for a runner of an earlier release. Returns the archive's digest.
-pub fn write_archive(restore: &Restore, path: &Path, link: &dyn StoreLink) -> io::Result<ContentDigest> {
-    let client = StoreClient::new(link);
-    let manifest = client.manifest(restore.digest)?;
-    let _claim = Ledger::of(path).reserve(manifest.archive_bytes())?;
-
-    let written = to_file(path, |out| {
-        read_archive(&manifest, &client, TRANSFER_THREADS, |tar| io::copy(tar, out)).map_err(ArchiveError::Write)?;
-        Ok(archive::Packed::default())
-    });
-    written.map(|(_, digest, _)| digest).map_err(io_error)
 }

@@ -1,5 +1,5 @@
 //! Gives an output the form in which it leaves its server: chunks that stay in the run's files or, if it is small or the
-//! node is of an earlier release, one file.
+//! run does not move chunks, one file.
 
 use crate::archive::{ArchiveError, Limits, Packed, Packer, to_file};
 use crate::chunks::CHUNKED_BYTES_MIN;

@@ -2,7 +2,7 @@
 //!
 //! The node asks a backend for it as the optional output [`REPORT_OUTPUT`], so it travels like any output, and a backend
 //! that writes none needs no change. The provider adds its own findings and stores the report among the run's logs as
-//! [`REPORT_LOG`], a name that older nodes ignore. A run with nothing to report has none.
+//! [`REPORT_LOG`]. A run with nothing to report has none.
 
 use crate::limits::LimitHit;
 use adapter_contract::contract::OutputFound;

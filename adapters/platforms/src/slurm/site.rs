@@ -32,7 +32,7 @@ pub(super) enum ImageRuntime {
 pub(super) enum LimitSignal {
     /// Also ends the launchers and data loaders that a program needs in order to save.
     Term,
-    /// Only the runner reacts, and stops the processes in order. Runners before 0.4.0 ignore it.
+    /// Only the runner reacts, and stops the processes in order.
     Urg,
 }
 
@@ -197,7 +197,7 @@ impl Site {
             "volumes_dir": text("An existing folder of the jobs' user on a file system that all nodes share. It holds projects' lasting volumes and tasks' shared folders; without it, the cluster keeps none."),
             "fabric": { "type": "object", "description": "The interfaces, variables and files for NCCL and HCCL: see docs/operate/accelerators.md." },
             "limit_signal": { "type": "string", "enum": ["URG", "TERM"],
-                "description": "The signal before a job's time limit. URG spares launchers and data loaders, and needs a runner of 0.4.0. Default URG if jobs download the runner." },
+                "description": "The signal before a job's time limit. URG spares launchers and data loaders. Default URG if jobs download the runner." },
             "list_timeout_ms": { "type": "integer", "minimum": 1000, "maximum": 3_600_000, "default": 120_000,
                 "description": "Timeout for listing all jobs of a large cluster, in the background." },
             "pools": overrides("Job options by pool. They override those at the top level."),

@@ -5,6 +5,7 @@ use super::{FromRunner, Sender, ToRunner, blocking, disk_failure, order, to_mess
 use crate::inner::{Attachment, Inner};
 use crate::record::{GatewayRecord, length};
 use crate::{PIECE_BYTES_MAX, checkpoints, proto};
+use adapter_contract::chunks::CHUNKS_FEATURE;
 use adapter_contract::contract::{RunKey, RunState, without_program};
 use adapter_contract::job::RunSecrets;
 use adapter_contract::sync::lock;
@@ -21,6 +22,9 @@ use tonic::{Code, Status, Streaming};
 const WAIT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a runner waits for a restarted node to supply the secrets again.
 const SECRETS_WITHIN: Duration = Duration::from_secs(300);
+/// A runner gets no order without these, whatever the run uses.
+const REQUIRED_FEATURES: JobFeatures =
+    JobFeatures(JobFeatures::RANKS.0 | JobFeatures::SHARED_FOLDER.0 | CHUNKS_FEATURE.0);
 
 pub(super) struct Connection {
     gateway: Arc<Inner>,
@@ -68,12 +72,7 @@ impl Connection {
         }
         let mut record = self.gateway.folder(&self.key).record().map_err(|error| disk_failure(&self.key, &error))?;
         let ranks = record.request.ranks;
-        let lacks = [
-            ("volumes", !self.hello.volumes && !record.request.volumes.is_empty()),
-            ("ranks", !self.hello.ranks && ranks > 1),
-        ];
-        let features = record.features().without(JobFeatures(self.hello.job_features)).names();
-        if let Some(what) = lacks.iter().find(|(_, lacks)| *lacks).map(|(what, _)| what).or(features.first()) {
+        if let Some(what) = self.lacking_feature(&record) {
             let why = format!("the job's causeway-runner is a release without {what}: install the node's release");
             self.settle(Reason::new(ReasonCode::BackendUnsupported, why.clone())).await?;
             return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
@@ -84,11 +83,6 @@ impl Connection {
             let why = "the run ended before all its ranks connected".to_owned();
             return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
         };
-        let needs_archives =
-            self.gateway.with_live_gang(&self.key, |gang| gang.ranks.iter().any(|it| it.needs_archives));
-        if needs_archives == Some(true) && record.request.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE) {
-            record = self.use_archives().await?;
-        }
 
         if ranks > 1 {
             adapter_contract::gang::specialize(&mut record.request, self.hello.rank, addresses[0].clone());
@@ -98,8 +92,6 @@ impl Connection {
         }
         if self.hello.rank > 0 {
             adapter_contract::gang::specialize_uploads(&record.request, &mut record.options, self.hello.rank);
-            // A runner of an earlier release would also save the files that other ranks have since replaced.
-            record.options.checkpoint.take_if(|_| !JobFeatures(self.hello.job_features).contains(JobFeatures::RANKS));
         }
         if record.has_secrets && !self.hello.has_order {
             let Some(secrets) = self.secrets(&mut attachment).await? else {
@@ -168,23 +160,12 @@ impl Connection {
         }
     }
 
-    /// Returns the converted record. The runner waits while a checkpoint is written as an archive.
-    async fn use_archives(&self) -> Result<GatewayRecord, Status> {
-        let gateway = Arc::clone(&self.gateway);
-        let key = self.key;
-        let mut converting = std::pin::pin!(blocking(move || gateway.use_archives(&key)));
-        let converted = loop {
-            match tokio::time::timeout(WAIT_INTERVAL, &mut converting).await {
-                Ok(converted) => break converted?,
-                Err(_) => self.send(ToRunner::Wait(proto::Wait {})).await?,
-            }
-        };
-
-        if let Some(error) = converted.as_ref().err().filter(|error| adapter_files::delivery::is_lasting(error)) {
-            self.settle(Reason::new(ReasonCode::StagingFull, format!("failed to stage the checkpoint: {error}")))
-                .await?;
-        }
-        converted.and_then(|()| self.gateway.folder(&key).record()).map_err(|error| disk_failure(&key, &error))
+    /// The name of something that the runner needs for this run, and lacks.
+    fn lacking_feature(&self, record: &GatewayRecord) -> Option<&'static str> {
+        let supported = JobFeatures(self.hello.job_features);
+        let is_outdated = !self.hello.has_order && !supported.contains(REQUIRED_FEATURES);
+        let lacking = record.features().without(supported).names().first().copied();
+        lacking.or(is_outdated.then_some("the features of 0.5.0"))
     }
 
     fn report(&self, report: RankReport) {

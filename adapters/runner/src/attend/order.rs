@@ -9,7 +9,6 @@ pub(super) fn build(record: &GatewayRecord, config: &GatewayConfig) -> proto::Or
     let request = &record.request;
     let mut env: BTreeMap<String, String> = request.env.clone();
     env.extend(adapter_builtin::command::variables::reserved(request));
-    adapter_contract::role::compat::hide_from_older_runner(&mut env);
 
     proto::Order {
         command: request.command.clone(),

@@ -99,7 +99,7 @@ async fn serve(
         }
     };
     let _tunnel = tokio::time::timeout(CONNECT_WITHIN, super::tunnel::serve(setting, channel)).await;
-    let sent = [welcome.stdout_kept, welcome.stderr_kept, welcome.index_kept.unwrap_or(u64::MAX)];
+    let sent = [welcome.stdout_kept, welcome.stderr_kept, welcome.index_kept.unwrap_or(0)];
     let mut session = Session {
         setting,
         sender,
@@ -109,7 +109,6 @@ async fn serve(
         outgoing: None,
         checkpoint_sent: welcome.checkpoint_kept,
         checkpoint_kept: welcome.checkpoint_kept,
-        keeps_tail: welcome.index_kept.is_some(),
         reported: None,
         rank_reports: RankReports::default(),
     };
@@ -198,10 +197,8 @@ struct Session<'a> {
     setting: &'a Setting,
     sender: mpsc::Sender<proto::RunnerSays>,
     inbound: Streaming<proto::DeskSays>,
-    /// The next offset to send of each part of the logs; `u64::MAX` if the gateway takes no more of it.
+    /// The next offset to send of each part of the logs.
     sent: [u64; 3],
-    /// Whether the gateway takes the end of a long log. That of release 0.1.0 does not.
-    keeps_tail: bool,
     reported: Option<JobState>,
     progress: &'a Progress,
     /// The checkpoint that is being sent.
@@ -403,16 +400,11 @@ impl Session<'_> {
                 let from = self.sent[number];
                 let count = (lengths[number] - from).min(PIECE_BYTES_MAX as u64) as usize;
                 let read = logs.read(part, from, count).map_err(|error| format!("failed to read a log: {error}"));
-                let (mut offset, mut bytes) = read?;
+                let (offset, bytes) = read?;
                 if bytes.is_empty() {
                     break;
                 }
                 self.sent[number] = offset + bytes.len() as u64;
-                if !self.keeps_tail && (offset > from || self.sent[number] > job.order.log_bytes_max) {
-                    let notice =
-                        if from <= job.order.log_bytes_max { "\n[causeway: the log is cut here]\n" } else { "" };
-                    (offset, bytes, self.sent[number]) = (from, notice.into(), u64::MAX);
-                }
                 self.send(ToGateway::Log(proto::LogPiece { stream: number as u32 + 1, offset, bytes })).await?;
             }
         }

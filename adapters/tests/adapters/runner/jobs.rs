@@ -97,9 +97,18 @@ async fn an_image_pull_secret_is_declined_by_name() {
 
 #[tokio::test]
 async fn a_runner_without_a_feature_gets_no_order() {
+    assert_refuses_a_runner_without_features(&with_secret(), "without secrets").await;
+}
+
+#[tokio::test]
+async fn an_outdated_runner_gets_no_order() {
+    assert_refuses_a_runner_without_features(&RunOptions::default(), "install the node's release").await;
+}
+
+async fn assert_refuses_a_runner_without_features(options: &RunOptions, cause: &str) {
     let dir = tempfile::tempdir().unwrap();
     let (gateway, asked) = (open_gateway(dir.path()).await, request(&["true"]));
-    gateway.accept_job(OWNER, &asked, &with_secret()).unwrap();
+    gateway.accept_job(OWNER, &asked, options).unwrap();
     let ticket = gateway.ticket(&asked.key);
     let hello = proto::Hello { protocol: 1, run: ticket.run, instance: "old".to_owned(), ..Default::default() };
     let hello = proto::RunnerSays { says: Some(runner_says::Says::Hello(hello)) };
@@ -108,7 +117,7 @@ async fn a_runner_without_a_feature_gets_no_order() {
     let channel = tonic::transport::Endpoint::from_shared(ticket.url).unwrap().connect().await.unwrap();
     let mut client = proto::run_desk_client::RunDeskClient::new(channel);
     let reply = client.attend(call).await.unwrap().into_inner().message().await.unwrap().unwrap();
-    assert!(matches!(reply.says, Some(desk_says::Says::NotWanted(refusal)) if refusal.why.contains("without secrets")));
+    assert!(matches!(reply.says, Some(desk_says::Says::NotWanted(refusal)) if refusal.why.contains(cause)));
     assert_eq!(code(&end(&gateway, &asked.key).await), Some(ReasonCode::BackendUnsupported));
 }
 

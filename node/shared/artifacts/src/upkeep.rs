@@ -12,10 +12,6 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 const SURVEY_EVERY: Duration = Duration::from_secs(6 * 3600);
-/// An earlier release cannot read chunks, so files stay whole for this long after an upgrade.
-const MIGRATION_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// The file whose time is the start of that period.
-const MIGRATION_MARKER: &str = "upgraded";
 
 /// Called between steps. An error ends the work.
 pub(crate) type Proceed<'a> = &'a (dyn Fn() -> io::Result<()> + Sync);
@@ -77,9 +73,7 @@ impl Upkeep {
 
         let is_migrating = lock(&self.migrated).is_none_or(|at| at.elapsed() >= SURVEY_EVERY);
         if is_migrating && gate::allows(Action::MoveChunks) {
-            if self.is_migration_due()? {
-                store.migrate(proceed)?;
-            }
+            store.migrate(proceed)?;
             *lock(&self.migrated) = Some(Instant::now());
         }
 
@@ -119,15 +113,6 @@ impl Upkeep {
         objects.note_misplaced();
         *lock(&self.surveyed) = Some(Survey { ended: Instant::now(), doubts, sweep });
         self.store.save_damage()
-    }
-
-    fn is_migration_due(&self) -> io::Result<bool> {
-        let marker = self.store.root().join(MIGRATION_MARKER);
-        if !marker.exists() {
-            std::fs::write(&marker, [])?;
-        }
-        let age = node_api::time::system_time().duration_since(marker.metadata()?.modified()?).unwrap_or_default();
-        Ok(age >= MIGRATION_AFTER || self.store.objects().active_engine().is_some())
     }
 }
 

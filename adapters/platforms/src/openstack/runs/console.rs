@@ -67,11 +67,6 @@ pub(super) fn log(tag: &str, console: &str, offset: u64, bytes_max: usize) -> Lo
 
 /// The pieces of output on the console, each with its offset. A line that a kernel message interrupted is skipped.
 fn pieces(marker: &str, console: &str) -> Vec<(u64, Vec<u8>)> {
-    // The scripts of earlier releases write plain text after this line.
-    if let Some((_, rest)) = console.split_once(&format!("causeway-begin {marker}\n")) {
-        let text = rest.rsplit_once(&format!("\ncauseway-end {marker} ")).map_or(rest, |(text, _)| text);
-        return vec![(0, text.as_bytes().to_vec())];
-    }
     let prefix = format!("causeway-log {marker} ");
     let piece = |line: &str| {
         let (start, text) = line.strip_prefix(&prefix)?.trim_end().strip_suffix(" .")?.split_once(' ')?;

@@ -103,14 +103,6 @@ fn only_the_time_limit_counts_as_a_timeout() {
 }
 
 #[test]
-fn the_console_of_an_earlier_release_is_read() {
-    let marker = console::marker("tag");
-    let text = format!("boot\ncauseway-begin {marker}\nhello\ncauseway-end {marker} 7 120\nreboot: Power down\n");
-    assert_eq!(console::log("tag", &text, 1, 100).bytes, b"ello");
-    assert_eq!(console::end("tag", &text).map(|end| (end.exit_code, end.wall_ms)), Some((7, 120)));
-}
-
-#[test]
 fn a_failed_download_of_the_runner_is_the_runs_result() {
     let dir = tempfile::tempdir().unwrap();
     let text =

@@ -152,7 +152,6 @@ fn environment<'a>(
     });
     fabric::add_pool(&mut variables);
     add_task(&mut variables, plain);
-    adapter_contract::role::compat::restore_hidden(&mut variables);
     let secrets = options.secrets.env.iter().filter(|(name, _)| !selects_devices(name));
     variables.extend(secrets.map(|(name, value)| (name.clone(), value.expose().to_vec())));
     add_defaults(&mut variables, &order.command, port);
