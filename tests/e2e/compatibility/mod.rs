@@ -2,6 +2,7 @@
 
 mod configuration;
 mod formats;
+mod migration;
 mod reading;
 mod record;
 mod released_ring;

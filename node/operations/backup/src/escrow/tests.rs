@@ -2,8 +2,8 @@
 
 use super::pieces::{Key, Piece};
 use super::rows::{self, Rows};
-use super::{Depositor, FIND, Holder, Search, begin_history, note_baseline};
-use consensus_store::{RecordBatch, Records};
+use super::{DEPOSIT, Deposit, Depositor, FIND, Holder, OWN, Search, begin_history, note_baseline};
+use consensus_store::{Format, RecordBatch, Records};
 use node_config::Config;
 use node_storage::tables::VOLUMES;
 use node_testkit::{HOME, HOST, MINUTE, Network, Node};
@@ -136,6 +136,46 @@ async fn a_running_holder_that_missed_a_deposit_does_not_claim_to_have_the_lates
 
     let found = regions.home.mesh.call(FIND, HOST, &()).await.unwrap();
     assert!(!found.unwrap().is_latest);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deposit_names_its_format_and_a_later_one_is_refused() {
+    let regions = Regions::start().await;
+    regions.set(1, Some(b"current")).await;
+    let found = regions.home.mesh.call(FIND, HOST, &()).await.unwrap();
+    assert!(found.unwrap().index.sections.contains(&rows::FORMAT));
+    let named = rows::read(&regions.home.records, "".as_ref(), rows::FORMAT).unwrap();
+    assert_eq!(rows::format_of(&named).unwrap(), Format::CURRENT);
+
+    let key = OWN.get(&regions.home.records, &()).unwrap().unwrap().key;
+    for format in [None, Some("format-7-needs-causeway-0.9")] {
+        let backup = regions.back_up(format.unwrap_or("unmarked"));
+        let mut rows = Rows::from([((VOLUMES.0, vec![1]), b"deposited".to_vec())]);
+        rows.extend(format.map(|name| ((rows::FORMAT, Vec::new()), name.as_bytes().to_vec())));
+
+        let pieces = key.encrypt(&rows);
+        let sections = rows.keys().map(|(section, _)| *section).collect();
+        let index = key.index(1_000, sections, pieces.iter().map(Piece::digest).collect());
+        regions.home.mesh.call(DEPOSIT, HOST, &Deposit { index, pieces }).await.unwrap();
+
+        let mut search = Search::default();
+        search.ask(&backup, &regions.home.mesh, vec![HOST]).await.unwrap();
+        let merged = search.newest.unwrap().merge(&backup, regions.home.dir());
+
+        let stored = Vec::from_iter(volumes(&backup).into_values());
+        if format.is_none() {
+            merged.unwrap();
+            assert_eq!(stored, [b"deposited"]);
+        } else {
+            assert!(merged.unwrap_err().to_string().contains("needs Causeway 0.9"));
+            assert_eq!(stored, [b"current"]);
+        }
+    }
+}
+
+#[test]
+fn no_table_has_the_id_of_another_section() {
+    assert!(node_storage::tables::ALL.iter().all(|(_, table)| ![rows::FILES, rows::FORMAT].contains(&table.0)));
 }
 
 #[test]

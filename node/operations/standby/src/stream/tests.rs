@@ -1,11 +1,11 @@
 //! Streams between two folders over a real link.
 
 use super::send::Report;
-use super::{Begin, receive, send};
+use super::{Begin, Response, receive, send};
 use crate::gate::Gate;
 use crate::layout::Layout;
 use consensus_registry::pair::{Input, Mode};
-use consensus_store::{RecordBatch, Records, Table};
+use consensus_store::{Format, RecordBatch, Records, Table};
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -37,9 +37,13 @@ fn noise(seed: u64, length: usize) -> Vec<u8> {
 
 impl Nodes {
     fn new() -> Self {
+        Self::with_format(&Format::CURRENT)
+    }
+
+    fn with_format(format: &Format) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let [active, standby] = ["a", "b"].map(|name| Layout { root: folder.path().join(name), moved: Vec::new() });
-        let (records, gate) = (Records::open(&active.path("records")).unwrap(), Arc::new(Gate::new()));
+        let (records, gate) = (Records::open_in(&active.path("records"), format).unwrap(), Arc::new(Gate::new()));
         gate.set_mode(Mode::Alone);
         records.replicate_to(gate.clone());
         Self { active, standby, records, gate, _folder: folder }
@@ -117,6 +121,43 @@ fn a_returning_standby_gets_only_what_differs() {
     let rows = Records::open(&nodes.standby.path("records")).unwrap().scan(Table(1), b"", None, 9).unwrap();
     assert_eq!(rows, nodes.records.scan(Table(1), b"", None, 9).unwrap());
     assert_eq!(rows.len(), 3);
+}
+
+#[test]
+fn the_copy_has_the_format_of_the_active_node_and_none_of_the_standbys_rows() {
+    for (active, standby) in [(Format::UNMARKED, Format::CURRENT), (Format::CURRENT, Format::UNMARKED)] {
+        let nodes = Nodes::with_format(&active);
+        let copy = nodes.standby.path("records");
+        let mut batch = RecordBatch::default();
+        batch.put(Table(1), b"stale", b"");
+        Records::open_in(&copy, &standby).unwrap().write_blocking(batch).unwrap();
+
+        nodes.in_sync(|| nodes.put(b"new"));
+        let rows = Records::open_in(&copy, &active).unwrap().scan(Table(1), b"", None, 9).unwrap();
+        assert_eq!(rows, [(b"new".to_vec(), b"value".to_vec())]);
+    }
+}
+
+#[test]
+fn a_standby_that_does_not_confirm_the_format_gets_no_rows() {
+    let nodes = Nodes::new();
+    let (from, mut to) = crate::link::connected("secret", "secret").unwrap();
+    to.reply(&Response::Files(Vec::new())).unwrap();
+
+    let error = send::run(from, 1, (&nodes.active, &nodes.records, &nodes.gate), drop).unwrap_err();
+    assert!(error.to_string().contains("upgrade the standby to Causeway 0.6"), "{error}");
+}
+
+#[test]
+fn a_standby_refuses_a_later_format_and_changes_nothing() {
+    let nodes = Nodes::new();
+    let (_from, mut to) = crate::link::connected("secret", "secret").unwrap();
+    let format = Some("format-7-needs-causeway-0.9".to_owned());
+    let begin = Begin { generation: 1, data_dir: nodes.active.root.clone(), format };
+
+    let error = receive::run(&mut to, &begin, &nodes.standby, || true).unwrap_err();
+    assert!(error.to_string().contains("upgrade the standby to Causeway 0.9"), "{error}");
+    assert!(!nodes.standby.root.exists());
 }
 
 #[test]
