@@ -51,7 +51,7 @@ use node_clock::Clock;
 use node_config::Config;
 use node_http::server::HttpServer;
 use node_http::state::ReadinessCheck;
-use node_http::state::{AppState, Services};
+use node_http::state::{AppState, ReadinessChecks};
 use node_identity::{Identity, Signer};
 use node_membership::first_start::{self, FirstStart};
 use node_membership::join::Membership;
@@ -131,7 +131,7 @@ struct App {
     stop: CancellationToken,
     /// Cancelling it restarts the node.
     restart: CancellationToken,
-    services: Services,
+    readiness: ReadinessChecks,
     extensions: Extensions,
     before_stop: Vec<StopHook>,
     /// Whether this data folder has never had a node.
@@ -158,7 +158,7 @@ impl App {
 
     /// Adds a condition to `/readyz`.
     fn ready_if(&mut self, check: impl ReadinessCheck + 'static) {
-        self.services.readiness.push(Arc::new(check));
+        self.readiness.push(Arc::new(check));
     }
 
     /// Runs `hook` at the start of shutdown, while the API, the mesh and the drivers still work. It must bound its time.
@@ -250,7 +250,7 @@ impl Node {
         late.registry.serve_registry(registry.clone());
         let mut app = App {
             me: membership.member,
-            services: Services { records: Some(records.clone()), disk: Some(disk.clone()), ..Services::default() },
+            readiness: Vec::new(),
             config,
             membership,
             identity,
@@ -273,18 +273,20 @@ impl Node {
         // If the start fails or is abandoned, the tasks that already run must end.
         let abandoned = app.stop.clone().drop_guard();
         app.provide(clock);
+        app.provide(app.disk.clone());
         app.provide(standby.clone());
         features::start(&mut app).await?;
+        app.provide(app.readiness.clone());
         app.mesh.finish_start();
 
         let (access, tickets, plugins) = (app.get::<Access>()?, app.get::<Arc<Tickets>>()?, app.get()?);
         let gateway = app.get()?;
         let gateway_listen = app.config.gateway.listen.clone();
-        let App { config, membership, mesh, registry, metrics, services, stop, restart: again, tasks, .. } = app;
+        let App { config, membership, mesh, registry, metrics, records, stop, restart: again, tasks, .. } = app;
         let key = ApiKey::open_or_create(&config.api_key_file())?;
         access.end_sessions_of_replaced_keys(&key).await.map_err(|error| anyhow::anyhow!(error.detail))?;
         let region = config.region.name.clone();
-        let state = AppState::new(region.clone(), region.as_str(), key, config.http.clone(), metrics, services)
+        let state = AppState::new(region.clone(), region.as_str(), key, config.http.clone(), metrics, Some(records))
             .context("reading the stored responses for idempotency keys")?;
         state.set_extensions(app.extensions);
         let api = node_standby::routes::guard(crate::http::router(state.clone()), standby.clone());

@@ -66,7 +66,7 @@ impl HealthMonitor {
         let runs = self.placement.negotiation.runs().await.unwrap_or_default();
         let runs =
             runs.iter().filter(|run| run.phase != LeasePhase::Ended && provided(run)).map(|run| run.attempt.task);
-        let service = self.placement.tasks.service();
+        let service = self.placement.tasks.clone();
         let bound = service.bound_tasks().into_iter().filter(|(_, provider, state)| own(*provider, *state));
         service.affected(bound.map(|(id, ..)| id).chain(runs).collect::<BTreeSet<_>>().into_iter())
     }
@@ -89,7 +89,7 @@ impl HealthMonitor {
         let summary = "the registry has no quorum that this node can reach, so registrations and votes wait";
         let next_step = "`causeway member list` shows the unreachable voters. If they are lost for good, see docs/operate/backup.md.";
         let fault = (is_stale && !is_planned).then(|| {
-            let service = self.placement.tasks.service();
+            let service = self.placement.tasks.clone();
             Fault::new("registry", summary.to_owned(), next_step, service.affected(service.tasks_without_quorum()))
         });
         self.report("region_lost", self.delay, lost);
@@ -153,7 +153,7 @@ impl HealthMonitor {
                     format!("Repair it. If `causeway host list` shows it as quarantined, run {command}."),
                 ),
             };
-            let tasks = self.placement.tasks.service().affected(fault.tasks.iter().filter_map(|id| id.parse().ok()));
+            let tasks = self.placement.tasks.affected(fault.tasks.iter().filter_map(|id| id.parse().ok()));
             let colon = if fault.reason.is_empty() { "" } else { ": " };
             let summary = format!("{} is {}{colon}{:.300}", fault.subject(), fault.state.name(), fault.reason);
             faults.push(Fault::new(&fault.subject(), summary, &next_step, tasks));

@@ -20,7 +20,7 @@ use cpi::identifier::Cpi;
 use cpi::ids::{ContentDigest, MemberId, StableKey};
 use ed25519_dalek::SigningKey;
 use node_api::workers::WORKERS_BACKEND;
-use node_artifacts::port::Artifacts;
+use node_artifacts::Artifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, Engine, Retention};
 use node_config::{AwardMode, Config, NegotiationSection};
 use node_credit::EvidenceQueue;
@@ -47,7 +47,6 @@ use node_tasks::negotiation::{
     Inbox, NegotiationHandle, NegotiationParts, Scorer, connections, disk_watch, roster_age,
 };
 use node_tasks::observer::RunObserver;
-use node_tasks::port::Tasks;
 use node_tasks::records::{TaskRecords, TaskRecordsError};
 use node_tasks::run_peers::RunPeers;
 use node_tasks::service::arrivals::Arrivals;
@@ -129,7 +128,7 @@ pub struct PlacementParts {
 /// The running services and mesh handlers.
 pub struct Placement {
     /// Backs the task routes.
-    pub tasks: Arc<Tasks>,
+    pub tasks: Arc<TaskService>,
     /// Backs the pool routes.
     pub pools: Arc<PoolService>,
     /// Backs the adapter routes.
@@ -431,8 +430,9 @@ impl Placement {
         let dataset_repair = datasets.0.repairer(config.negotiation.custodian_regions.clone());
         node_tasks::copies::start(&service, run_services.checkpoints.clone(), dataset_repair, stop);
         background::spawn("log_copies", Arc::clone(&service).keep_logs_copied(stop.clone()));
+        service.spawn_background_tasks(stop);
         Ok(Self {
-            tasks: Arc::new(Tasks::start(service, stop.clone())),
+            tasks: service,
             pools,
             adapters: Arc::new(Adapters::new(Arc::clone(&plugins), negotiation.clone())),
             artifacts: Arc::new(Artifacts {

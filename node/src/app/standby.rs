@@ -102,7 +102,7 @@ pub(super) async fn feature(app: &mut App) -> anyhow::Result<()> {
     let own = listening.iter().filter(|address| !parts::is_loopback(address)).find_map(ip_of);
     standby.set_region(Region {
         registry: app.registry.clone(),
-        audit: app.services.audit.clone(),
+        audit: app.get().ok(),
         local_runs: Box::new(local_runs),
         ip: own.or_else(|| announced(&app.config, &listening).iter().find_map(ip_of)),
         runtime: tokio::runtime::Handle::current(),

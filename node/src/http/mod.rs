@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod tests;
+pub(crate) mod watch;
 
 pub(crate) use axum::http::Extensions;
 

@@ -1,17 +1,15 @@
 //! The permission that each route declares. A route without one is refused to everyone but the node's API key.
 
-mod released;
-
-pub use released::{ROUTES, need_of};
-
 use crate::audited;
 use crate::caller::Caller;
 use crate::state::AppState;
+use crate::task_lookup::TaskLookup;
 use Need::{AnyProject, Open, Region, SignedIn, Task};
 use axum::http::Method;
 use node_api::access::Permission::{self, View};
 use node_api::problem::{ApiError, Code};
 use std::collections::HashMap;
+use std::sync::Arc;
 use utoipa::openapi::OpenApi;
 use utoipa::openapi::path::{Operation, PathItem};
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
@@ -88,15 +86,12 @@ impl Needs {
         self.0.keys()
     }
 
+    /// `HEAD` needs what `GET` needs, unless it has a need of its own.
     pub fn get(&self, method: &Method, template: &str) -> Option<Need> {
         let methods = self.0.get(template)?;
-        for_method(method, |method| methods.iter().find(|(declared, _)| declared == method).map(|(_, need)| *need))
+        let find = |method: &Method| methods.iter().find(|(declared, _)| declared == method).map(|(_, need)| *need);
+        find(method).or_else(|| find(&Method::GET).filter(|_| method == Method::HEAD))
     }
-}
-
-/// `HEAD` needs what `GET` needs, unless it has a need of its own.
-fn for_method(method: &Method, find: impl Fn(&Method) -> Option<Need>) -> Option<Need> {
-    find(method).or_else(|| find(&Method::GET).filter(|_| method == Method::HEAD))
 }
 
 /// Checks that `caller` may use a route.
@@ -120,17 +115,17 @@ pub(crate) async fn authorize(
             denied(format!("{} lacks the permission `{permission}` in every project", caller.user()))
         }
         Some(Task(permission)) if !caller.rights().everywhere(permission) => {
-            authorize_task(state, caller, permission, path.split('/').nth(3).unwrap_or_default()).await
+            authorize_task(state, caller, permission, path.split('/').nth(3).unwrap_or_default())
         }
         Some(AnyProject(_) | Task(_)) => Ok(()),
     }
 }
 
 /// A task that the caller may not see is reported exactly like one that does not exist.
-async fn authorize_task(state: &AppState, caller: &Caller, permission: Permission, id: &str) -> Result<(), ApiError> {
+fn authorize_task(state: &AppState, caller: &Caller, permission: Permission, id: &str) -> Result<(), ApiError> {
     let id = id.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("id", error.to_string()))?;
     let absent = || ApiError::not_found(format!("task {id} in your projects at this node"));
-    match state.services().tasks()?.get(id).await.inspect(|task| audited::note_project(&task.project)) {
+    match state.service::<Arc<dyn TaskLookup>>()?.task(id).inspect(|task| audited::note_project(&task.project)) {
         Ok(task) if caller.may(permission, &task.project) => Ok(()),
         Ok(task) if caller.may(View, &task.project) => caller.require(permission, Some(&task.project)),
         Ok(_) => Err(audited::hidden(absent())),

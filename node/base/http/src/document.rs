@@ -1,7 +1,7 @@
 //! Builds the OpenAPI 3.1 document from utoipa's output, adding the `cpi` schemas and each operation's id, errors and
 //! examples.
 
-use crate::authorize::{Need, Needs, need_of};
+use crate::authorize::{Need, Needs};
 use crate::examples;
 use crate::middleware::OPEN_PATHS;
 use axum::http::Method;
@@ -89,7 +89,7 @@ fn text(value: &Value) -> &str {
 /// States the permission that an operation needs, as `x-permission` and `x-permission-scope`.
 fn add_need(operation: &mut Value, needs: &Needs, method: &str, path: &str) {
     let method = Method::from_bytes(method.to_uppercase().as_bytes()).unwrap_or_default();
-    let (scope, permission) = match needs.get(&method, path).or_else(|| need_of(&method, path)) {
+    let (scope, permission) = match needs.get(&method, path) {
         None => return,
         Some(Need::Open) => ("open", None),
         Some(Need::SignedIn) => ("signed_in", None),

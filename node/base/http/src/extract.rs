@@ -158,7 +158,6 @@ impl<T: Clone + Send + Sync + 'static> FromRequestParts<AppState> for Service<T>
     type Rejection = ApiError;
 
     async fn from_request_parts(_: &mut Parts, state: &AppState) -> Result<Self, ApiError> {
-        let unavailable = || ApiError::new(Code::NotJoined, "this route is unavailable until the node has joined");
-        state.extension::<T>().cloned().map(Self).ok_or_else(unavailable)
+        state.service::<T>().cloned().map(Self)
     }
 }

@@ -1,10 +1,8 @@
 //! Freshness headers for registry reads: `X-Source`, `X-Index`, `X-As-Of`, `X-Last-Contact-Ms`, `X-Known-Leader`.
 
-use crate::state::AppState;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use node_api::identifiers::FreshnessView;
-use node_api::identifiers::requests::Consistency;
 use node_api::problem::ApiError;
 
 // Static header names avoid validating and copying a string for every response.
@@ -13,17 +11,6 @@ static X_INDEX: HeaderName = HeaderName::from_static("x-index");
 static X_AS_OF: HeaderName = HeaderName::from_static("x-as-of");
 static X_LAST_CONTACT_MS: HeaderName = HeaderName::from_static("x-last-contact-ms");
 static X_KNOWN_LEADER: HeaderName = HeaderName::from_static("x-known-leader");
-
-/// Waits until this replica is as fresh as `consistency` requires.
-///
-/// # Errors
-/// No quorum can be reached in time.
-pub async fn reach(consistency: Consistency, state: &AppState) -> Result<(), ApiError> {
-    match consistency {
-        Consistency::Stale | Consistency::Default => Ok(()),
-        Consistency::Linearizable => state.services().identifiers()?.catch_up().await,
-    }
-}
 
 /// Wraps a response and adds the freshness headers.
 #[derive(Debug)]

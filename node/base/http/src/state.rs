@@ -1,19 +1,13 @@
 //! State shared by all handlers: services, the API key, limits and metrics.
 
-use crate::audit::AuditLog;
 use crate::authenticate::Authority;
-use crate::authorize::{Need, Needs, need_of};
+use crate::authorize::{Need, Needs};
 use crate::idempotency::Repeats;
-use crate::ports::{
-    AdapterPort, ArtifactPort, DictionaryPort, IdentifierPort, MemberPort, OperationPort, PoolPort, RegistryPort,
-    TaskPort,
-};
 use crate::refusals::RecentRefusals;
 use async_trait::async_trait;
 use axum::http::{Extensions, HeaderValue, Method};
 use consensus_base::shared::Shared;
 use consensus_store::{Records, StoreError};
-use cpi::dictionary::Dictionary;
 use cpi::ids::RegionName;
 use governor::{DefaultDirectRateLimiter, Quota};
 use node_api::access::SESSION_COOKIE;
@@ -31,37 +25,6 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The services behind the routes. If a service is not running, it is `None` and its routes return 503.
-#[derive(Clone, Default)]
-pub struct Services {
-    /// Identifier reads and writes.
-    pub identifiers: Option<Arc<dyn IdentifierPort>>,
-    /// The dictionary. If `None`, the built-in first release is used.
-    pub dictionary: Option<Arc<dyn DictionaryPort>>,
-    /// Registry status and snapshots.
-    pub registry: Option<Arc<dyn RegistryPort>>,
-    /// Federation membership.
-    pub members: Option<Arc<dyn MemberPort>>,
-    /// The artifact store.
-    pub artifacts: Option<Arc<dyn ArtifactPort>>,
-    /// Resource pools.
-    pub pools: Option<Arc<dyn PoolPort>>,
-    /// Adapters and plugins.
-    pub adapters: Option<Arc<dyn AdapterPort>>,
-    /// Operations on machines.
-    pub operations: Option<Arc<dyn OperationPort>>,
-    /// Tasks and plans.
-    pub tasks: Option<Arc<dyn TaskPort>>,
-    /// Persists responses for idempotency keys. If `None`, they are kept in memory only.
-    pub records: Option<Records>,
-    /// The checks behind `/readyz`.
-    pub readiness: Vec<Arc<dyn ReadinessCheck>>,
-    /// The free-space check for writes.
-    pub disk: Option<DiskSpace>,
-    /// The audit log.
-    pub audit: Option<AuditLog>,
-}
-
 /// One condition of `/readyz`.
 #[async_trait::async_trait]
 pub trait ReadinessCheck: Send + Sync {
@@ -69,41 +32,8 @@ pub trait ReadinessCheck: Send + Sync {
     async fn check(&self) -> Check;
 }
 
-macro_rules! accessor {
-    ($name:ident, $port:ident, $what:literal) => {
-        /// Returns the service.
-        ///
-        /// # Errors
-        /// [`Code::NotJoined`]: the service starts only after the node has joined a federation.
-        pub fn $name(&self) -> Result<&Arc<dyn $port>, ApiError> {
-            self.$name.as_ref().ok_or_else(|| {
-                ApiError::new(Code::NotJoined, concat!($what, " are unavailable until the node has joined"))
-            })
-        }
-    };
-}
-
-impl Services {
-    accessor!(identifiers, IdentifierPort, "identifiers");
-    accessor!(registry, RegistryPort, "registry requests");
-    accessor!(members, MemberPort, "members");
-    accessor!(artifacts, ArtifactPort, "artifacts");
-    accessor!(pools, PoolPort, "pools");
-    accessor!(adapters, AdapterPort, "adapters");
-    accessor!(operations, OperationPort, "operations");
-    accessor!(tasks, TaskPort, "tasks");
-
-    /// Fails with [`Code::DiskFull`] if free space is below `data.free_bytes_min`. Call it before a write that needs
-    /// space.
-    pub fn room(&self) -> Result<(), ApiError> {
-        Ok(self.disk.as_ref().map_or(Ok(()), DiskSpace::check)?)
-    }
-
-    /// The active dictionary release.
-    pub fn current_dictionary(&self) -> Arc<Dictionary> {
-        self.dictionary.as_ref().map_or_else(Dictionary::first, |port| port.current())
-    }
-}
+/// The conditions of `/readyz`, as they are installed with [`AppState::set_extensions`].
+pub type ReadinessChecks = Vec<Arc<dyn ReadinessCheck>>;
 
 /// Shared by all handlers; cheap to clone.
 #[derive(Clone)]
@@ -119,7 +49,6 @@ struct Inner {
     key: ApiKey,
     limits: HttpConfig,
     metrics: Arc<Metrics>,
-    services: Services,
     in_flight: AtomicUsize,
     streams: Arc<Semaphore>,
     repeats: Repeats,
@@ -153,7 +82,20 @@ impl AppState {
         self.0.extensions.get()?.get()
     }
 
-    /// Creates the state for the node of `region`. `node` is the value of `X-Source-Node`.
+    /// Like [`Self::extension`], for a service without which the request fails with [`Code::NotJoined`].
+    pub fn service<T: Send + Sync + 'static>(&self) -> Result<&T, ApiError> {
+        let unavailable = || ApiError::new(Code::NotJoined, "this route is unavailable until the node has joined");
+        self.extension().ok_or_else(unavailable)
+    }
+
+    /// Fails with [`Code::DiskFull`] if free space is below `data.free_bytes_min`. Call it before a write that needs
+    /// space.
+    pub fn check_free_space(&self) -> Result<(), ApiError> {
+        Ok(self.extension::<DiskSpace>().map_or(Ok(()), DiskSpace::check)?)
+    }
+
+    /// Creates the state for the node of `region`. `node` is the value of `X-Source-Node`. Without `records`, the responses
+    /// for idempotency keys are kept in memory only.
     ///
     /// # Errors
     /// Fails if the stored responses for idempotency keys cannot be read.
@@ -163,11 +105,11 @@ impl AppState {
         key: ApiKey,
         limits: HttpConfig,
         metrics: Arc<Metrics>,
-        services: Services,
+        records: Option<Records>,
     ) -> Result<Self, StoreError> {
         let rate = NonZeroU32::new(limits.writes_per_second.max(1)).expect("at least one");
         let streams = limits.streams_max;
-        let repeats = Repeats::open(Duration::from_secs(limits.idempotency_ttl_s), services.records.clone())?;
+        let repeats = Repeats::open(Duration::from_secs(limits.idempotency_ttl_s), records)?;
         let port = limits.listen.rsplit(':').next().unwrap_or_default();
         Ok(Self(Shared::new(Inner {
             session_cookie: format!("{SESSION_COOKIE}_{region}_{port}"),
@@ -176,7 +118,6 @@ impl AppState {
             key,
             limits,
             metrics,
-            services,
             in_flight: AtomicUsize::new(0),
             streams: Arc::new(Semaphore::new(streams)),
             repeats,
@@ -221,11 +162,6 @@ impl AppState {
         &self.0.metrics
     }
 
-    /// The services behind the routes.
-    pub fn services(&self) -> &Services {
-        &self.0.services
-    }
-
     /// How many requests are being served.
     pub fn in_flight(&self) -> &AtomicUsize {
         &self.0.in_flight
@@ -243,9 +179,9 @@ impl AppState {
         let _ = self.0.document.set(LazyLock::new(document));
     }
 
-    /// What a route declares. A program that registers a released path without a declaration gets the released need.
+    /// What a route declares.
     pub fn need_of(&self, method: &Method, template: &str) -> Option<Need> {
-        self.0.needs.get().and_then(|needs| needs.get(method, template)).or_else(|| need_of(method, template))
+        self.0.needs.get().and_then(|needs| needs.get(method, template))
     }
 
     /// The OpenAPI document. The first call builds it, and blocks meanwhile.
@@ -255,7 +191,7 @@ impl AppState {
 
     /// Runs all readiness checks concurrently.
     pub async fn readiness(&self) -> Vec<Check> {
-        let checks = self.0.services.readiness.iter().map(|one| one.check());
+        let checks = self.extension::<ReadinessChecks>().map_or(&[][..], Vec::as_slice).iter().map(|one| one.check());
         futures::future::join_all(checks).await
     }
 

@@ -4,12 +4,14 @@ use crate::audited;
 use crate::authorize::Need;
 use crate::caller::Caller;
 use crate::state::AppState;
+use crate::task_lookup::TaskLookup;
 use axum::http::HeaderMap;
 use cpi::ids::TaskId;
 use node_api::access::{PROJECT_HEADER, Permission};
 use node_api::problem::ApiError;
 use node_api::tasks::table::{INTENT_HEADER, Intent};
 use percent_encoding::percent_decode_str;
+use std::sync::Arc;
 
 /// A request extension: the task that the path names by something other than its id. The `Path` extractor returns it.
 #[derive(Debug, Clone, Copy)]
@@ -30,11 +32,8 @@ pub(crate) async fn resolve(
         return Ok(None);
     }
     let project = headers.get(PROJECT_HEADER).and_then(|value| value.to_str().ok()).filter(|name| !name.is_empty());
-    let tasks = state.services().tasks()?;
-    let id = match intent(permission, path, headers) {
-        Some(intent) => tasks.resolve_target(&text, caller, project, intent).await?,
-        None => tasks.resolve(&text, caller.rights(), project).await?,
-    };
+    let actor = intent(permission, path, headers).map(|intent| (caller.user().to_owned(), intent));
+    let id = state.service::<Arc<dyn TaskLookup>>()?.find_id(&text, caller.rights(), project, actor).await?;
 
     audited::note("task", id.to_string());
     Ok(Some(NamedTask(id)))

@@ -21,10 +21,10 @@ pub use routes::router;
 
 use consensus_store::Records;
 use cpi::ids::MemberId;
-use node_http::ports::IdentifierPort;
 use node_membership::known::KnownMembers;
 use node_mesh::MeshHandle;
 use node_registry::dictionary::DictionaryService;
+use node_registry::identifiers::IdentifierService;
 use node_supply::hosts::Hosts;
 use node_supply::plugins::Plugins;
 use node_tasks::negotiation::NegotiationHandle;
@@ -47,7 +47,7 @@ pub struct ChipParts {
     /// Knows all regions' pools, and the tasks.
     pub negotiation: NegotiationHandle,
     /// Reads the registry.
-    pub identifiers: Arc<dyn IdentifierPort>,
+    pub identifiers: Arc<IdentifierService>,
     /// Has the kind of each chip model.
     pub dictionary: DictionaryService,
 }

@@ -12,7 +12,6 @@ use node_api::identifiers::{IdentifierView, ResolvedView};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::TaskView;
-use node_http::ports::Selector;
 use node_mesh::CallError;
 use node_registry::chips::{ChipResolver, parent_keys};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,8 +48,7 @@ impl Chips {
     /// The owner of a chip, and the registry's entry of its pool. That may be retired: the owner then names the chip's
     /// successor.
     pub(crate) fn parent_of(&self, chip: &Cpi) -> Result<(MemberId, ResolvedView), ApiError> {
-        let entries =
-            parent_keys(chip).filter_map(|key| self.parts.identifiers.resolve(&Selector::Key(key), None).ok());
+        let entries = parent_keys(chip).filter_map(|key| self.parts.identifiers.resolve(key, None).ok());
         let Some(parent) = entries.min_by_key(|entry| entry.identifier.state != "active") else {
             let key = chip.stable_key();
             return Err(ApiError::new(Code::NotFound, format!("neither chip {key} nor its pool is registered")));

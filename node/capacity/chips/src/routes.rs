@@ -1,7 +1,6 @@
 //! `/v1/chips`, the privacy of a pool's chips, and the chips of a task's runs.
 
 use crate::Chips;
-use axum::extract::State;
 use cpi::identifier::Cpi;
 use cpi::ids::TaskId;
 use node_api::chips::{ChipHistoryView, ChipPrivacy, ChipQuery, ChipView, ChipsQuery, RunChipsView};
@@ -10,6 +9,7 @@ use node_api::problem::ApiError;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use node_registry::chips::as_chip;
+use node_tasks::service::TaskService;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 
@@ -69,12 +69,12 @@ async fn set_privacy(
     params(("id" = String, Path, description = "The task's id")),
     responses((status = 200, description = "The runs, oldest first", body = Page<RunChipsView>)))]
 async fn of_task(
-    State(state): State<AppState>,
+    Service(tasks): Service<Arc<TaskService>>,
     chips: ChipService,
     Path(id): Path<String>,
 ) -> Result<Json<Page<RunChipsView>>, ApiError> {
     let id = id.parse::<TaskId>().map_err(|error| ApiError::parameter("id", error.to_string()))?;
-    let task = state.services().tasks()?.get(id).await?;
+    let task = tasks.get(id)?;
 
     let items = chips?.0.of_task(id, &task).await?;
     Ok(Json(Page { total: Some(items.len() as u64), items, next_page_token: None }))

@@ -41,7 +41,7 @@ fn find(all: Vec<MemberView>, named: &str) -> Result<MemberView, ApiError> {
 
 /// Resolves a member id or region name to a member id.
 fn member_id(state: &AppState, named: &str) -> Result<String, ApiError> {
-    Ok(find(state.services().members()?.list(), named)?.id)
+    Ok(find(state.service::<Arc<MemberService>>()?.list(), named)?.id)
 }
 
 /// Filter and paging for the member list.
@@ -70,7 +70,7 @@ pub async fn list(
         return Err(ApiError::parameter("state", "expected waiting, active, suspended or expelled"));
     }
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("members\n{wanted:?}"))?;
-    let mut all = state.services().members()?.list();
+    let mut all = state.service::<Arc<MemberService>>()?.list();
     all.retain(|member| wanted.is_none_or(|state| member.state == state));
     // Pending joins have no id yet, so the key includes the region.
     let order = |member: &MemberView| format!("{:>20}\n{}", member.id.trim_start_matches('m'), member.region);
@@ -82,15 +82,18 @@ pub async fn list(
 #[utoipa::path(get, path = "/v1/members/{member}", tag = "members",
     params(("member" = String, Path, description = "Member id or region")),
     responses((status = 200, description = "The member", body = MemberView)))]
-pub async fn get(State(state): State<AppState>, Path(named): Path<String>) -> Result<Json<MemberView>, ApiError> {
-    find(state.services().members()?.list(), &named).map(Json)
+pub async fn get(
+    Service(members): Service<Arc<MemberService>>,
+    Path(named): Path<String>,
+) -> Result<Json<MemberView>, ApiError> {
+    find(members.list(), &named).map(Json)
 }
 
 /// Lists the active members, ordered by the hash of their ids.
 #[utoipa::path(get, path = "/v1/ring", tag = "members",
     responses((status = 200, description = "The ring", body = Page<MemberView>)))]
-pub async fn ring(State(state): State<AppState>) -> Result<Json<Page<MemberView>>, ApiError> {
-    let mut items = state.services().members()?.list();
+pub async fn ring(Service(members): Service<Arc<MemberService>>) -> Result<Json<Page<MemberView>>, ApiError> {
+    let mut items = members.list();
     items.retain(|member| member.ring_position.is_some());
     items.sort_by_key(|member| member.ring_position);
     let total = Some(items.len() as u64);
@@ -116,7 +119,7 @@ pub async fn invite(
     if request.enterprises.len() > 64 {
         return Err(ApiError::field(FieldError::new("enterprises", "expected at most 64 codes")));
     }
-    let members = state.services().members()?;
+    let members = state.service::<Arc<MemberService>>()?;
     let invite = || members.invite(&request);
     answer_once(state.repeats(), &headers, "invite", &json!(request), StatusCode::CREATED, invite).await
 }
@@ -180,8 +183,8 @@ pub async fn rotate_keys(
 /// Returns the federation's policy.
 #[utoipa::path(get, path = "/v1/policy", tag = "members",
     responses((status = 200, description = "The policy", body = PolicyView)))]
-pub async fn policy(State(state): State<AppState>) -> Result<Json<PolicyView>, ApiError> {
-    Ok(Json(state.services().members()?.policy()))
+pub async fn policy(Service(members): Service<Arc<MemberService>>) -> Result<Json<PolicyView>, ApiError> {
+    Ok(Json(members.policy()))
 }
 
 /// Votes to change the federation's policy. The change takes effect once it has enough votes. Omitted fields keep their
@@ -189,10 +192,10 @@ pub async fn policy(State(state): State<AppState>) -> Result<Json<PolicyView>, A
 #[utoipa::path(patch, path = "/v1/policy", tag = "members", request_body = PolicyChange,
     responses((status = 200, description = "The policy; `proposed` lists changes that need more votes", body = PolicyView)))]
 pub async fn set_policy(
-    State(state): State<AppState>,
+    members: Result<Service<Arc<MemberService>>, ApiError>,
     Json(request): Json<PolicyChange>,
 ) -> Result<Json<PolicyView>, ApiError> {
-    Ok(Json(state.services().members()?.set_policy(&request.into()).await?))
+    Ok(Json(members?.0.set_policy(&request.into()).await?))
 }
 
 /// Approves a region's join request, whichever member it is pending at. The region is admitted once it has enough
@@ -201,12 +204,12 @@ pub async fn set_policy(
     params(("member" = String, Path, description = "Region")),
     responses((status = 200, description = "The member", body = MemberView)))]
 pub async fn approve(
-    State(state): State<AppState>,
+    members: Result<Service<Arc<MemberService>>, ApiError>,
     Path(named): Path<String>,
     Json(ApproveRequest { request }): Json<ApproveRequest>,
 ) -> Result<Json<MemberView>, ApiError> {
     // A pending region has no member id yet, so it is identified by name.
-    Ok(Json(state.services().members()?.approve(&named, &request).await?))
+    Ok(Json(members?.0.approve(&named, &request).await?))
 }
 
 /// Votes to suspend a member. Takes effect once there are enough votes.
@@ -219,7 +222,7 @@ pub async fn suspend(
     Json(because): Json<Because>,
 ) -> Result<Json<MemberView>, ApiError> {
     let id = member_id(&state, &named)?;
-    Ok(Json(state.services().members()?.suspend(&id, because.reason.as_deref()).await?))
+    Ok(Json(state.service::<Arc<MemberService>>()?.suspend(&id, because.reason.as_deref()).await?))
 }
 
 /// Votes to lift a member's suspension. Takes effect once there are enough votes.
@@ -232,7 +235,7 @@ pub async fn resume(
     Json(Nothing {}): Json<Nothing>,
 ) -> Result<Json<MemberView>, ApiError> {
     let id = member_id(&state, &named)?;
-    Ok(Json(state.services().members()?.resume(&id).await?))
+    Ok(Json(state.service::<Arc<MemberService>>()?.resume(&id).await?))
 }
 
 /// Votes to expel a member permanently. Takes effect once there are enough votes.
@@ -245,7 +248,7 @@ pub async fn expel(
     Json(because): Json<Because>,
 ) -> Result<Json<MemberView>, ApiError> {
     let id = member_id(&state, &named)?;
-    Ok(Json(state.services().members()?.expel(&id, because.reason.as_deref()).await?))
+    Ok(Json(state.service::<Arc<MemberService>>()?.expel(&id, because.reason.as_deref()).await?))
 }
 
 /// Votes to set the enterprise codes that a member may register under. Takes effect once there are enough votes. A
@@ -259,7 +262,7 @@ pub async fn set_enterprises(
     Json(EnterprisesRequest { enterprises }): Json<EnterprisesRequest>,
 ) -> Result<Json<MemberView>, ApiError> {
     let id = member_id(&state, &named)?;
-    Ok(Json(state.services().members()?.set_enterprises(&id, &enterprises).await?))
+    Ok(Json(state.service::<Arc<MemberService>>()?.set_enterprises(&id, &enterprises).await?))
 }
 
 /// Votes to correct a member's location, which residency checks use. Takes effect once there are enough votes. A member
@@ -286,7 +289,7 @@ pub async fn recover(
     Json(Nothing {}): Json<Nothing>,
 ) -> Result<Json<RecoveryView>, ApiError> {
     let id = member_id(&state, &named)?;
-    Ok(Json(state.services().members()?.recover(&id).await?))
+    Ok(Json(state.service::<Arc<MemberService>>()?.recover(&id).await?))
 }
 
 /// The routes of this feature.

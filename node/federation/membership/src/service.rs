@@ -1,10 +1,9 @@
-//! Implements `MemberPort`: the member list with connection state, invitations, approvals and votes.
+//! The member list with connection state, invitations, approvals and votes.
 
 use crate::governance::{approval_error, withdraw_objection};
 use crate::join::{AdmissionRegistry, Approvals, InviteError, PendingJoin};
 use crate::location;
 use crate::proposals::{ProposalDriver, ProposalError, ProposalOutcome};
-use async_trait::async_trait;
 use consensus_base::time::Timestamp;
 use consensus_raft::{RegistryHandle, RegistryStatus, Role};
 use consensus_registry::command::RING_VERSION_BASELINE;
@@ -20,7 +19,6 @@ use node_api::members::{
 };
 use node_api::problem::{ApiError, Code};
 use node_api::time::timestamp;
-use node_http::ports::MemberPort;
 use node_mesh::{MeshHandle, PeerView};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -329,9 +327,9 @@ fn waiting_view(join: PendingJoin, reader: &RegistryReader) -> MemberView {
     }
 }
 
-#[async_trait]
-impl MemberPort for MemberService {
-    fn list(&self) -> Vec<MemberView> {
+impl MemberService {
+    /// All members by id.
+    pub fn list(&self) -> Vec<MemberView> {
         let records = self.registry.reader().members();
         let seen = self.view_context(&records);
         let mut views: Vec<MemberView> = records.iter().map(|record| self.view(record, &seen)).collect();
@@ -339,14 +337,16 @@ impl MemberPort for MemberService {
         views
     }
 
-    fn has_region(&self, region: &RegionName) -> bool {
+    /// Whether an active or suspended member has this region. Its cost does not grow with the federation.
+    pub fn has_region(&self, region: &RegionName) -> bool {
         self.registry.reader().member_of_region(region).is_some_and(|record| {
             let by_votes = self.proposals.standings().borrow().get(&record.member).copied();
             record.standing != Standing::Expelled && by_votes != Some(Standing::Expelled)
         })
     }
 
-    async fn invite(&self, request: &InviteRequest) -> Result<InvitationView, ApiError> {
+    /// Creates an invitation.
+    pub async fn invite(&self, request: &InviteRequest) -> Result<InvitationView, ApiError> {
         let ttl_s = request.ttl_s.unwrap_or(INVITATION_TTL_S);
         let made =
             self.approvals.admission_handler().invite(request.region.as_deref(), &request.enterprises, ttl_s, None);
@@ -363,7 +363,8 @@ impl MemberPort for MemberService {
         Ok(InvitationView { token, expires_at: at(expires_at).unwrap_or_default(), id, holders })
     }
 
-    fn policy(&self) -> PolicyView {
+    /// The federation's current policy.
+    pub fn policy(&self) -> PolicyView {
         let reader = self.registry.reader();
         let revision = reader.summary().map_or(0, |summary| summary.policy_revision);
         let counted = reader.electorate().map_or(0, |electorate| electorate.size());
@@ -390,7 +391,8 @@ impl MemberPort for MemberService {
         }
     }
 
-    async fn set_policy(&self, request: &PolicyRequest) -> Result<PolicyView, ApiError> {
+    /// Votes for a new policy, which takes effect once it has enough votes.
+    pub async fn set_policy(&self, request: &PolicyRequest) -> Result<PolicyView, ApiError> {
         let reader = self.registry.reader();
         let mut policy = reader.policy();
         policy.admission_approvals = request.admission_approvals.unwrap_or(policy.admission_approvals);
@@ -406,7 +408,9 @@ impl MemberPort for MemberService {
         Ok(self.policy())
     }
 
-    async fn approve(&self, region: &str, request: &str) -> Result<MemberView, ApiError> {
+    /// Approves one specific join request, whichever member received it. The region is admitted once it has enough
+    /// approvals.
+    pub async fn approve(&self, region: &str, request: &str) -> Result<MemberView, ApiError> {
         let digest = data_encoding::HEXLOWER.decode(request.as_bytes()).ok().and_then(|bytes| bytes.try_into().ok());
         let digest: [u8; 32] = digest.ok_or_else(|| {
             let field = node_api::problem::FieldError::new(
@@ -429,19 +433,23 @@ impl MemberPort for MemberService {
         }
     }
 
-    async fn suspend(&self, id: &str, reason: Option<&str>) -> Result<MemberView, ApiError> {
+    /// Votes to suspend.
+    pub async fn suspend(&self, id: &str, reason: Option<&str>) -> Result<MemberView, ApiError> {
         self.set_status(id, Standing::Suspended, reason).await
     }
 
-    async fn resume(&self, id: &str) -> Result<MemberView, ApiError> {
+    /// Votes to end a suspension.
+    pub async fn resume(&self, id: &str) -> Result<MemberView, ApiError> {
         self.set_status(id, Standing::Active, None).await
     }
 
-    async fn expel(&self, id: &str, reason: Option<&str>) -> Result<MemberView, ApiError> {
+    /// Votes to expel a member permanently.
+    pub async fn expel(&self, id: &str, reason: Option<&str>) -> Result<MemberView, ApiError> {
         self.set_status(id, Standing::Expelled, reason).await
     }
 
-    async fn set_enterprises(&self, id: &str, enterprises: &[String]) -> Result<MemberView, ApiError> {
+    /// Votes to replace the full list of enterprise codes that a member may register under.
+    pub async fn set_enterprises(&self, id: &str, enterprises: &[String]) -> Result<MemberView, ApiError> {
         let wrong = |expected: String| ApiError::field(node_api::problem::FieldError::new("enterprises", expected));
         if !(1..=MOTION_ENTERPRISES_MAX).contains(&enterprises.len()) {
             return Err(wrong(format!("expected 1 to {MOTION_ENTERPRISES_MAX} codes")));
@@ -459,7 +467,8 @@ impl MemberPort for MemberService {
         Ok(self.view_now(record))
     }
 
-    async fn recover(&self, id: &str) -> Result<RecoveryView, ApiError> {
+    /// Votes to recover the registry from the replica of member `id`.
+    pub async fn recover(&self, id: &str) -> Result<RecoveryView, ApiError> {
         let record = self.named(id).ok_or_else(|| ApiError::new(Code::NotFound, format!("there is no member {id}")))?;
         let status = self.registry.status();
         if status.freshness.age_ms.is_some_and(|age| u128::from(age) < LEADER_CONTACT_MAX.as_millis()) {

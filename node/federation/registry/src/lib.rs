@@ -9,7 +9,6 @@ pub mod governor;
 pub mod identifiers;
 pub mod interface;
 pub mod pending;
-pub mod ports;
 pub mod refused;
 pub mod ring_version;
 pub mod routes;

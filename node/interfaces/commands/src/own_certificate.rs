@@ -82,7 +82,7 @@ mod tests {
     use node_api::auth::ApiKey;
     use node_config::HttpConfig;
     use node_http::server::{HttpServer, router, serve};
-    use node_http::state::{AppState, Services};
+    use node_http::state::AppState;
     use node_telemetry::metrics::Metrics;
     use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
     use std::time::Duration;
@@ -116,7 +116,7 @@ mod tests {
         let limits = HttpConfig { listen: "127.0.0.1:0".to_owned(), tls_cert, tls_key, ..HttpConfig::default() };
         let region = "beijing".parse().expect("a region");
         let metrics = Arc::new(Metrics::new());
-        let state = AppState::new(region, "m1", ApiKey::of("k"), limits, metrics, Services::default());
+        let state = AppState::new(region, "m1", ApiKey::of("k"), limits, metrics, None);
         let state = state.expect("in memory");
         serve(state.limits().clone(), router(node_http::system::router(), state)).await.expect("listens")
     }

@@ -14,7 +14,6 @@ use node_api::access::Owner;
 use node_api::operations::BeginOperation;
 use node_api::problem::ApiError;
 use node_dependencies::{Dependant, Effect, Kind, Object, Source, unreadable};
-use node_http::ports::OperationPort as _;
 use node_supply::operations::service::OperationService;
 use node_telemetry::spawn::spawn_blocking;
 use std::sync::Arc;

@@ -82,7 +82,7 @@ async fn create(
         let error = ApiError::new(Code::Conflict, format!("workspace {} already exists", new.name));
         return Err(error.hint(format!("Run `causeway workspace start {}`, or choose another name.", new.name)));
     }
-    if let Ok(id) = state.services().tasks()?.resolve(&new.name, creator.caller.rights(), Some(owner.project)).await
+    if let Ok(id) = workspaces.tasks.resolve_visible(&new.name, creator.caller.rights(), Some(owner.project)).await
         && let Ok(other) = workspaces.tasks.get(id)
         && other.name == new.name
         && state_of(Some(&other)) != WorkspaceState::Stopped

@@ -1,6 +1,6 @@
 //! Prometheus gauges for the size of the artifact store.
 
-use crate::port::Artifacts;
+use crate::Artifacts;
 use node_telemetry::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
 

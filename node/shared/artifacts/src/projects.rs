@@ -9,7 +9,9 @@ use node_api::problem::{ApiError, Code};
 use node_api::tasks::TaskView;
 use node_http::caller::Caller;
 use node_http::state::AppState;
+use node_http::task_lookup::TaskLookup;
 use node_storage::{Table, tables};
+use std::sync::Arc;
 
 /// The size of each upload, by digest and project.
 const UPLOADS: Table<(ContentDigest, String), u64> = Table::plain(tables::ARTIFACT_OWNERS).skipping_damaged();
@@ -19,7 +21,7 @@ const UPLOADS: Table<(ContentDigest, String), u64> = Table::plain(tables::ARTIFA
 pub struct ProjectArtifacts {
     pub(crate) store: ArtifactStore,
     pub(crate) records: Records,
-    pub(crate) sessions: std::sync::Arc<crate::chunked::upload::Sessions>,
+    pub(crate) sessions: Arc<crate::chunked::upload::Sessions>,
 }
 
 pub(crate) fn failed(error: StoreError) -> ApiError {
@@ -103,7 +105,7 @@ async fn may_read_named(state: &AppState, caller: &Caller, digest: &ContentDiges
         if !artifacts.store.names(ticket.task, digest) {
             return Ok(false);
         }
-        let task = state.services().tasks()?.get(ticket.task).await?;
+        let task = state.service::<Arc<dyn TaskLookup>>()?.task(ticket.task)?;
         return Ok(reads_from(ticket.permissions, &task, &digest.to_string()));
     }
     // Whoever may submit in a project can have a task print the project's uploads.
@@ -114,7 +116,7 @@ async fn may_read_named(state: &AppState, caller: &Caller, digest: &ContentDiges
     let (text, tasks) = (digest.to_string(), artifacts.store.pins().tasks_with(digest));
     for id in tasks {
         tokio::task::coop::consume_budget().await;
-        let task = state.services().tasks()?.get(id).await;
+        let task = state.service::<Arc<dyn TaskLookup>>()?.task(id);
         if task.is_ok_and(|task| reads_from(caller.rights().in_project(&task.project), &task, &text)) {
             return Ok(true);
         }

@@ -2,6 +2,7 @@
 
 mod chunks;
 
+use crate::Artifacts;
 use crate::names::{DOWNLOAD_WAIT, REQUEST_WAIT, prove_sha256};
 use crate::projects::{ProjectArtifacts, may_read};
 use crate::reads;
@@ -19,6 +20,8 @@ use node_api::problem::{ApiError, Code};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path};
 use node_http::state::AppState;
+use node_http::task_lookup::TaskLookup;
+use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 
 /// A failed read ends the connection this much later, so that the bytes before it still reach the client.
@@ -36,8 +39,8 @@ async fn store(
 ) -> Result<(ContentDigest, u64), ApiError> {
     let length = body.size_hint().lower();
     let pieces = body.into_data_stream().map_err(std::io::Error::other).boxed();
-    let port = state.services().artifacts()?;
-    let put = |pieces| port.put(pieces, expected);
+    let service = state.service::<Arc<Artifacts>>()?;
+    let put = |pieces| service.put(pieces, expected);
     let Some(artifacts) = state.extension::<ProjectArtifacts>() else { return put(pieces).await };
     // This only evicts. The upload fails by itself if it does not fit.
     let _ = artifacts.store.check_limit(length);
@@ -49,8 +52,8 @@ async fn store(
 
 /// The size of an artifact, if it is stored and the caller may read it.
 async fn readable_size(state: &AppState, caller: &Caller, digest: &ContentDigest) -> Result<Option<u64>, ApiError> {
-    let port = state.services().artifacts()?;
-    Ok(if may_read(state, caller, digest).await? { port.size(digest) } else { None })
+    let service = state.service::<Arc<Artifacts>>()?;
+    Ok(if may_read(state, caller, digest).await? { service.size(digest) } else { None })
 }
 
 /// Like [`readable_size`], if the stored bytes are good enough that the caller need not send them.
@@ -190,14 +193,14 @@ pub async fn get(
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let digest = digest_of(&digest)?;
-    let port = state.services().artifacts()?;
+    let service = state.service::<Arc<Artifacts>>()?;
     let absent = || ApiError::not_found(format!("artifact {digest}"));
     prove_sha256(&state, &caller, digest, DOWNLOAD_WAIT).await?;
     if !may_read(&state, &caller, &digest).await? {
-        return Err(node_http::audited::hidden_if(port.size(&digest).is_some(), absent()));
+        return Err(node_http::audited::hidden_if(service.size(&digest).is_some(), absent()));
     }
-    let mut content = port.open(&digest).await?.ok_or_else(absent)?;
-    note_download(&state, &digest).await;
+    let mut content = service.open(&digest).await?.ok_or_else(absent)?;
+    note_download(&state, &digest);
 
     let size = content.size_bytes();
     let (from, end) = range_of(&headers, size)?;
@@ -245,16 +248,16 @@ pub async fn get(
 }
 
 /// Adds the content and a project that has it to the call's audit record.
-async fn note_download(state: &AppState, digest: &ContentDigest) {
+fn note_download(state: &AppState, digest: &ContentDigest) {
     node_http::audited::note("digest", digest.to_string());
     let Some(artifacts) = state.extension::<ProjectArtifacts>() else { return };
 
     let mut project = artifacts.uploaders(digest).unwrap_or_default().pop();
     if project.is_none()
         && let Some(id) = artifacts.store.tasks_with(digest).pop_first()
-        && let Ok(tasks) = state.services().tasks()
+        && let Some(tasks) = state.extension::<Arc<dyn TaskLookup>>()
     {
-        project = tasks.get(id).await.ok().map(|task| task.project);
+        project = tasks.task(id).ok().map(|task| task.project);
     }
     node_http::audited::note("project", project);
 }

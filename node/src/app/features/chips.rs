@@ -1,7 +1,6 @@
 //! The identifiers of single chips, which their owner resolves.
 
 use crate::app::App;
-use anyhow::Context as _;
 use node_chips::{ChipParts, Chips};
 use node_registry::chips::ChipResolver;
 use node_registry::interface::Registry;
@@ -17,11 +16,11 @@ pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
         hosts: app.get()?,
         plugins: placement.plugins.clone(),
         negotiation: placement.negotiation.clone(),
-        identifiers: app.services.identifiers.clone().context("the identifiers have not started")?,
+        identifiers: app.get()?,
         dictionary: app.get()?,
     });
 
-    placement.tasks.service().resolve_with(chips.clone());
+    placement.tasks.resolve_with(chips.clone());
     app.provide::<Arc<dyn ChipResolver>>(chips.clone());
     app.provide(chips);
     Ok(())

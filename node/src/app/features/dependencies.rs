@@ -21,7 +21,7 @@ const ORPHANS_EVERY: Duration = Duration::from_secs(600);
 pub(super) async fn record(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     let sources: Vec<Arc<dyn Source>> = vec![
-        placement.tasks.service(),
+        placement.tasks.clone(),
         placement.datasets.0.clone(),
         placement.plugins.clone(),
         app.get::<Arc<node_supply::elastic::Elastic>>()?,
@@ -42,7 +42,7 @@ pub(super) async fn record(app: &mut App) -> anyhow::Result<()> {
     let record = Dependencies::new(sources, Box::new(move |project, alert| alerts.raise_for(project, alert)));
     let record = app.provide(Arc::new(record));
     app.get::<node_intake::Intake>()?.consult(&record);
-    app.placement()?.tasks.service().keep_holdings(record.clone(), &app.stop);
+    app.placement()?.tasks.keep_holdings(record.clone(), &app.stop);
 
     let state = (record.clone(), app.get::<Members>()?, app.me);
     background::every("former_members", PERIOD, &app.stop, state, |(record, members, me)| async move {

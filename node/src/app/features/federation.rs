@@ -18,7 +18,6 @@ use node_registry::dictionary::{DictionaryEditor, DictionaryService, ReleaseHist
 use node_registry::governor::Governor;
 use node_registry::interface::Registry;
 use node_registry::pending::{PendingDriver, PendingParts, PendingRepair};
-use node_registry::ports::{Dictionaries, RegistryService};
 use node_registry::ring_version;
 use node_telemetry::background;
 use std::sync::Arc;
@@ -88,8 +87,7 @@ pub(super) async fn admission(app: &mut App) -> anyhow::Result<()> {
     approvals.clone().serve_peers(&app.mesh);
     background::spawn("approvals", approvals.clone().run(app.stop.clone()));
     let service = MemberService::new(app.me, app.registry.clone(), app.mesh.clone(), app.get()?, approvals);
-    let service = app.provide(Arc::new(service.describing(parts::version(), app.config.region.place())));
-    app.services.members = Some(service);
+    app.provide(Arc::new(service.describing(parts::version(), app.config.region.place())));
     Ok(())
 }
 
@@ -109,7 +107,7 @@ pub(super) async fn registry(app: &mut App) -> anyhow::Result<()> {
     let client = LiveRegistry::new(app.me, handle, app.signer.clone(), app.records.clone(), pending.clone(), wait);
     background::spawn("registry_resend", client.clone().resend(app.stop.clone()));
     parts::watch_registry(&app.metrics, client.clone(), pending);
-    app.services.registry = Some(Arc::new(RegistryService(app.provide::<Arc<dyn Registry>>(Arc::new(client)))));
+    app.provide::<Arc<dyn Registry>>(Arc::new(client));
     app.ready_if(parts::RegistryReady { registry: app.registry.clone(), members: app.get()?, me: app.me });
     Ok(())
 }
@@ -122,9 +120,8 @@ pub(super) async fn dictionary(app: &mut App) -> anyhow::Result<()> {
     crate::app::dictionary::publish_requested(&app.config.data.dir, &registry, &service).await;
 
     let governor = app.get::<Governor>()?;
-    app.provide(DictionaryEditor::new(service.clone(), registry.clone(), governor));
-    app.provide(ReleaseHistory::new(registry.clone()));
-    app.services.dictionary = Some(Arc::new(Dictionaries { service, registry }));
+    app.provide(DictionaryEditor::new(service, registry.clone(), governor));
+    app.provide(ReleaseHistory::new(registry));
     Ok(())
 }
 

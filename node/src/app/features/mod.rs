@@ -93,5 +93,5 @@ features! {
     snapshots::start => node_volumes::snapshots::router,
     super::standby::feature => node_standby::routes::router,
     operator::health => node_http::system::router,
-    operator::portal => node_http::watch::router,
+    operator::portal => crate::http::watch::router,
 }

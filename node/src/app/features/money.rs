@@ -82,7 +82,7 @@ pub(super) async fn volumes(app: &mut App) -> anyhow::Result<()> {
     };
     placement.datasets.0.start_billing(parts.accounts.clone());
     let volumes = app.provide(node_volumes::Volumes::start(parts, &app.stop));
-    placement.tasks.service().resolve_with(Arc::new(volumes));
+    placement.tasks.resolve_with(Arc::new(volumes));
     Ok(())
 }
 

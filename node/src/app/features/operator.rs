@@ -24,7 +24,7 @@ pub(super) async fn audit(app: &mut App) -> anyhow::Result<()> {
     };
     let (audit, writer) = Audit::open(&app.config, parts, &app.metrics).context("opening the audit log")?;
     audit.clone().serve_peers(&app.mesh);
-    app.services.audit = Some(audit.log());
+    app.provide(audit.log());
     background::spawn("audit", app.provide(audit).run(writer, app.stop.clone()));
     Ok(())
 }
@@ -80,7 +80,7 @@ pub(super) async fn health_alerts(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn task_messages(app: &mut App) -> anyhow::Result<()> {
-    let notifier = TaskNotifier::new(app.placement()?.tasks.service(), app.get()?, app.get()?);
+    let notifier = TaskNotifier::new(app.placement()?.tasks.clone(), app.get()?, app.get()?);
     background::spawn("task_messages", app.provide(notifier).run(app.stop.clone()));
     Ok(())
 }

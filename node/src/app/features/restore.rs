@@ -57,7 +57,7 @@ pub(super) async fn tasks(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn inputs(app: &mut App) -> anyhow::Result<()> {
-    let tasks = app.placement()?.tasks.service();
+    let tasks = app.placement()?.tasks.clone();
     tasks.serve_restored_origins();
     background::spawn_finite("restore_inputs", app.stop.clone().run_until_cancelled_owned(tasks.recover_inputs()));
     Ok(())

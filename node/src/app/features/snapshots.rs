@@ -18,7 +18,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
-    let ports = Ports { tasks: app.placement()?.tasks.service(), datasets: app.get()?, dependencies: app.get()? };
+    let ports = Ports { tasks: app.placement()?.tasks.clone(), datasets: app.get()?, dependencies: app.get()? };
     let snapshots = Snapshots::new(app.get()?, Arc::new(ports), &app.stop);
 
     snapshots.start(app.get()?);

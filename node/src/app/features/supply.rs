@@ -28,9 +28,7 @@ pub(super) async fn pools(app: &mut App) -> anyhow::Result<()> {
     app.provide(Additions::new(plugins, placement.negotiation.clone()));
     app.provide(placement.pools.clone());
     app.provide(placement.operations.clone());
-    app.services.pools = Some(placement.pools.clone());
-    app.services.operations = Some(placement.operations.clone());
-    app.services.adapters = Some(placement.adapters.clone());
+    app.provide(placement.adapters.clone());
     let state = (app.metrics.clone(), placement.adapters.clone());
     background::every("adapter_metrics", ADAPTERS_EVERY, &app.stop, state, |(metrics, adapters)| async move {
         for (adapter, backend, ready) in adapters.readiness().await {
@@ -90,7 +88,7 @@ pub(super) async fn identifiers(app: &mut App) -> anyhow::Result<()> {
     let service = IdentifierService::new(app.get()?, app.get()?, Some(Arc::new(pools)));
     let guard = IdentifierGuard::new(app.config.identifiers.automatic, app.get()?);
     let service = service.with_guard(move |change| guard.check(change));
-    app.services.identifiers = Some(Arc::new(service.with_disputes(move |record| disputes.of(record))));
+    app.provide(Arc::new(service.with_disputes(move |record| disputes.of(record))));
     Ok(())
 }
 

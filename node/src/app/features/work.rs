@@ -13,6 +13,7 @@ use node_billing::budgets::StoredBudgets;
 use node_billing::tariffs::StoredTariffs;
 use node_config::Config;
 use node_guests::{Guests, Trace};
+use node_http::task_lookup::TaskLookup;
 use node_http::ticket::TicketAuthority;
 use node_membership::roster::Members;
 use node_registry::dictionary::DictionaryService;
@@ -81,9 +82,9 @@ pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
     placement.logs.clone().serve_peers(&app.mesh);
     node_runs::logs::ranks::serve(&placement.logs, &app.mesh);
     node_runs::usage::serve(&placement.logs, &app.mesh);
-    background::spawn("usage", placement.tasks.service().keep_usage_sampled(app.stop.clone()));
-    app.services.tasks = Some(placement.tasks.clone());
-    app.provide(placement.tasks.service());
+    background::spawn("usage", placement.tasks.clone().keep_usage_sampled(app.stop.clone()));
+    app.provide::<Arc<dyn TaskLookup>>(placement.tasks.clone());
+    app.provide(placement.tasks.clone());
     let negotiation = app.provide(placement.negotiation.clone());
     app.ready_if(PlacementReady(negotiation));
     Ok(())
@@ -104,7 +105,7 @@ pub(super) async fn artifacts(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     node_artifacts::metrics::watch(&app.metrics, &placement.artifacts);
     app.late.bulk.set(placement.bulk.clone());
-    app.services.artifacts = Some(placement.artifacts.clone());
+    app.provide(placement.artifacts.clone());
 
     let uploads = ProjectArtifacts::new(placement.artifacts.store.clone(), app.records.clone());
     let uploads = app.provide(uploads);
@@ -116,8 +117,8 @@ pub(super) async fn datasets(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     let (datasets, backends) = placement.datasets.clone();
     app.provide(backends);
-    node_tasks::copies::watch(placement.tasks.service(), app.get()?, &app.stop);
-    app.provide(datasets).start(&placement.tasks.service());
+    node_tasks::copies::watch(placement.tasks.clone(), app.get()?, &app.stop);
+    app.provide(datasets).start(&placement.tasks);
     Ok(())
 }
 
@@ -144,15 +145,14 @@ pub(super) async fn tickets(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn foreign_reads(app: &mut App) -> anyhow::Result<()> {
-    let log = app.services.audit.clone().context("the audit log is not open")?;
-    app.placement()?.tasks.service().report_reads(log, &app.stop);
+    let log = app.get()?;
+    app.placement()?.tasks.report_reads(log, &app.stop);
     Ok(())
 }
 
 pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
-    let (members, runs, audit) =
-        (placement.members.clone(), placement.logs.as_ref().clone(), app.services.audit.clone());
+    let (members, runs, audit) = (placement.members.clone(), placement.logs.as_ref().clone(), app.get().ok());
     let provider =
         node_streams::Provider::start(&app.mesh, members.clone(), runs, app.get()?, app.records.clone(), audit);
     let provider = app.provide(provider.context("reading the pools that refuse exec")?);
@@ -175,14 +175,14 @@ pub(super) async fn gateway(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn workspaces(app: &mut App) -> anyhow::Result<()> {
-    let (records, tasks) = (app.records.clone(), app.placement()?.tasks.service());
+    let (records, tasks) = (app.records.clone(), app.placement()?.tasks.clone());
     let workspaces = node_workspaces::Workspaces::open(records, tasks, app.get()?, app.get()?, &app.stop);
     app.provide(workspaces);
     Ok(())
 }
 
 pub(super) async fn services(app: &mut App) -> anyhow::Result<()> {
-    let (records, tasks) = (app.records.clone(), app.placement()?.tasks.service());
+    let (records, tasks) = (app.records.clone(), app.placement()?.tasks.clone());
     let services = node_services::Services::open(records, tasks, app.get()?, &app.metrics, &app.stop).await;
     app.provide(services.context("reading the services")?);
     Ok(())
@@ -198,7 +198,7 @@ pub(super) async fn quotas(app: &mut App) -> anyhow::Result<()> {
 
 pub(super) async fn expelled_origins(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
-    let state = (placement.tasks.service(), placement.negotiation.clone(), app.get::<Members>()?);
+    let state = (placement.tasks.clone(), placement.negotiation.clone(), app.get::<Members>()?);
     let period = Duration::from_secs(5);
 
     background::every("expelled_origins", period, &app.stop, state, |(tasks, negotiation, members)| async move {

@@ -10,10 +10,9 @@ async fn changes_and_denials_are_recorded_with_the_reason_given() {
     let folder = tempfile::tempdir().expect("a folder");
     let metrics = Arc::new(Metrics::new());
     let (log, writer) = AuditLog::open(folder.path(), &metrics).expect("opens");
-    let services = Services { audit: Some(log), ..Services::default() };
-    let region = "beijing".parse().expect("a region");
-    let state = AppState::new(region, "m1", auth::ApiKey::of(KEY), HttpConfig::default(), metrics, services)
-        .expect("in memory");
+    let mut extensions = Extensions::new();
+    extensions.insert(log);
+    let state = state_of(HttpConfig::default(), extensions);
 
     let mut expel = request("POST", "/v1/members/dalian/expel", "{\"reason\": \"sold its machines\"}");
     let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";

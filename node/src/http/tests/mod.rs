@@ -1,13 +1,15 @@
 //! Tests that apply to every documented route: routing, problem details, authentication and limits.
 
 mod audit;
-mod fakes;
-mod nouns;
+mod permissions;
+mod routes;
 
 use super::*;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::response::Response;
+use node_api::auth;
+use node_api::problem::{Code, Problem};
 use node_config::HttpConfig;
 use node_telemetry::metrics::Metrics;
 use std::sync::Arc;
@@ -16,19 +18,23 @@ use tower::ServiceExt as _;
 const KEY: &str = "cwk_0123456789abcdef0123456789abcdef";
 
 fn state_with(limits: HttpConfig) -> AppState {
+    state_of(limits, Extensions::new())
+}
+
+/// A node with users, the built-in dictionary and the services in `extensions`.
+fn state_of(limits: HttpConfig, mut extensions: Extensions) -> AppState {
     let region = "beijing".parse().expect("a region");
     let state =
-        AppState::new(region, "m1", auth::ApiKey::of(KEY), limits, Arc::new(Metrics::new()), Services::default())
-            .expect("in memory");
+        AppState::new(region, "m1", auth::ApiKey::of(KEY), limits, Arc::new(Metrics::new()), None).expect("in memory");
     let access = node_access::Access::open("beijing", None).expect("in memory");
-    let mut extensions = Extensions::new();
     extensions.insert(access.authority());
     extensions.insert(access);
+    extensions.insert(node_registry::dictionary::DictionaryService::default());
     state.set_extensions(extensions);
     state
 }
 
-fn state() -> AppState {
+pub(super) fn state() -> AppState {
     state_with(HttpConfig::default())
 }
 
@@ -208,14 +214,6 @@ async fn beyond_its_concurrency_the_node_sheds_and_stays_observable() {
     assert_eq!(problem(response).await.code, "overloaded");
     let response = call(&state, request("GET", "/livez", "")).await;
     assert_eq!(response.status(), StatusCode::OK);
-}
-
-#[test]
-fn released_routes_declare_their_released_permissions() {
-    let api = serde_json::to_value(crate::app::features::routes().into_openapi()).expect("JSON");
-    for (method, path, need) in node_http::authorize::ROUTES {
-        assert_eq!(api["paths"][path][method.to_lowercase()]["x-need"], serde_json::json!(need), "{method} {path}");
-    }
 }
 
 #[tokio::test]

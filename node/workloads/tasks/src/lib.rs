@@ -15,7 +15,6 @@ pub mod metrics;
 pub mod negotiation;
 pub mod observer;
 pub mod places;
-pub mod port;
 pub mod pseudonyms;
 pub mod quotas;
 pub mod readiness;

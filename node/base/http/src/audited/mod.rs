@@ -83,7 +83,7 @@ impl<'a> Audited<'a> {
             Class::Administrative
         };
         Self {
-            log: state.services().audit.as_ref(),
+            log: state.extension(),
             class,
             time: timestamp(),
             trace,

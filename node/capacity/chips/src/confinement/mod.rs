@@ -12,7 +12,7 @@ use cpi::task::{ChipRequest, TaskDocument};
 use futures::future::join_all;
 use node_api::page::{LIMIT_MAX, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
-use node_http::ports::Search;
+use node_registry::identifiers::Search;
 use node_tasks::service::resolve::Resolver;
 use node_telemetry::spawn::spawn_blocking;
 use path::PathRequest;

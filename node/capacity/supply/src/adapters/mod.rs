@@ -1,11 +1,10 @@
-//! Implements `AdapterPort`: lists backends, manages plugins and runs the conformance suite.
+//! Lists backends, manages plugins and runs the conformance suite.
 
 pub mod conformance;
 
 use crate::plugins::{Platform, Plugins, RegisterError, Registration};
 use adapter_contract::contract::Adapter;
 use adapter_host::{ImageSpec, Launch, PluginState, PluginView, ProgramSpec};
-use async_trait::async_trait;
 use conformance::AdapterTests;
 use cpi::ids::ContentDigest;
 use cpi::resource::Firmness;
@@ -16,7 +15,6 @@ use node_api::adapters::{
 use node_api::platforms::{ServerView, VolumeView};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_config::PluginSection;
-use node_http::ports::AdapterPort;
 use node_tasks::negotiation::{HandleError, NegotiationHandle};
 use node_telemetry::spawn::spawn_task;
 use std::path::{Path, PathBuf};
@@ -164,9 +162,9 @@ fn digest(text: &str) -> Result<ContentDigest, ApiError> {
     text.parse().map_err(|_| ApiError::field(FieldError::new("sha256", "expected `sha256:` and 64 hexadecimal digits")))
 }
 
-#[async_trait]
-impl AdapterPort for Adapters {
-    async fn list(&self) -> Vec<AdapterView> {
+impl Adapters {
+    /// All adapters with their health.
+    pub async fn list(&self) -> Vec<AdapterView> {
         let all = self.plugins.backends().all();
         let views = all.into_iter().map(|(name, adapter)| async move {
             let plugin = self.plugins.host().show(&name).ok();
@@ -175,14 +173,16 @@ impl AdapterPort for Adapters {
         futures::future::join_all(views).await
     }
 
-    async fn show(&self, name: &str) -> Result<AdapterDetail, ApiError> {
+    /// Returns one adapter with the state of its plugin.
+    pub async fn show(&self, name: &str) -> Result<AdapterDetail, ApiError> {
         let adapter = self.adapter(name)?;
         let plugin = self.plugins.host().show(name).ok();
         let view = self.view(name.to_owned(), &adapter, plugin.as_ref()).await;
         Ok(AdapterDetail { adapter: view, plugin: plugin.map(detail), tested: self.tests.get(name).is_some() })
     }
 
-    async fn register(&self, mut request: RegisterPlugin) -> Result<AdapterDetail, ApiError> {
+    /// Registers a plugin with its pools.
+    pub async fn register(&self, mut request: RegisterPlugin) -> Result<AdapterDetail, ApiError> {
         if !request.remote {
             adapter_host::restrict_config(&mut request.config);
         }
@@ -215,13 +215,15 @@ impl AdapterPort for Adapters {
         self.show(&name).await
     }
 
-    async fn remove(&self, name: &str) -> Result<(), ApiError> {
+    /// Removes a registered plugin.
+    pub async fn remove(&self, name: &str) -> Result<(), ApiError> {
         let (plugins, negotiation) = (Arc::clone(&self.plugins), self.negotiation.clone());
         let name = name.to_owned();
         to_its_end(async move { Ok(plugins.uninstall(&name, &negotiation).await?) }).await
     }
 
-    async fn swap(&self, name: &str, request: SwapPlugin) -> Result<AdapterDetail, ApiError> {
+    /// Replaces the plugin's running executable.
+    pub async fn swap(&self, name: &str, request: SwapPlugin) -> Result<AdapterDetail, ApiError> {
         self.plugin(name)?;
         let (args, sha256) = (request.args, digest(&request.sha256)?);
         let version: Launch = match (self.plugins.image_of(name), request.path, request.image) {
@@ -247,7 +249,8 @@ impl AdapterPort for Adapters {
         self.show(name).await
     }
 
-    async fn rollback(&self, name: &str) -> Result<AdapterDetail, ApiError> {
+    /// Restores the executable from before the last swap.
+    pub async fn rollback(&self, name: &str) -> Result<AdapterDetail, ApiError> {
         self.plugin(name)?;
         let (plugins, plugin) = (Arc::clone(&self.plugins), name.to_owned());
         to_its_end(async move {
@@ -258,18 +261,21 @@ impl AdapterPort for Adapters {
         self.show(name).await
     }
 
-    async fn reset(&self, name: &str) -> Result<AdapterDetail, ApiError> {
+    /// Ends a quarantine.
+    pub async fn reset(&self, name: &str) -> Result<AdapterDetail, ApiError> {
         self.plugin(name)?;
         self.plugins.host().reset(name)?;
         self.show(name).await
     }
 
-    async fn logs(&self, name: &str, lines_max: usize) -> Result<AdapterLog, ApiError> {
+    /// The newest lines that a plugin wrote.
+    pub fn logs(&self, name: &str, lines_max: usize) -> Result<AdapterLog, ApiError> {
         self.plugin(name)?;
         Ok(AdapterLog { lines: self.plugins.host().logs(name, lines_max)? })
     }
 
-    async fn platform(&self, name: &str) -> Result<(Vec<ServerView>, Vec<VolumeView>), ApiError> {
+    /// The servers and volumes on an adapter's platform, each sorted by name.
+    pub async fn platform(&self, name: &str) -> Result<(Vec<ServerView>, Vec<VolumeView>), ApiError> {
         let adapter = self.adapter(name)?;
         let Platform { servers, volumes } = Platform::of(adapter.as_ref()).await.map_err(|error| {
             let code = if error.retryable { Code::Unavailable } else { Code::Conflict };
@@ -279,7 +285,8 @@ impl AdapterPort for Adapters {
         Ok((servers, volumes.into_values().map(VolumeView::from).collect()))
     }
 
-    async fn begin_test(&self, name: &str, request: TestPlugin) -> Result<AdapterTestView, ApiError> {
+    /// Starts the conformance suite in one of an adapter's pools.
+    pub async fn begin_test(&self, name: &str, request: TestPlugin) -> Result<AdapterTestView, ApiError> {
         let adapter = self.adapter(name)?;
         if !request.starts_runs {
             return Err(ApiError::field(FieldError::new("starts_runs", "expected true: the suite starts real runs")));
@@ -315,7 +322,8 @@ impl AdapterPort for Adapters {
         begun.ok_or_else(|| ApiError::new(Code::Conflict, format!("the suite is already running for adapter {name:?}")))
     }
 
-    async fn test(&self, name: &str) -> Result<AdapterTestView, ApiError> {
+    /// Returns the adapter's latest conformance run.
+    pub fn test(&self, name: &str) -> Result<AdapterTestView, ApiError> {
         self.adapter(name)?;
         self.tests
             .get(name)

@@ -1,9 +1,8 @@
-//! Implements `OperationPort`: validates requests and builds the records for the driver.
+//! Validates requests for operations and builds the records for the driver.
 
 use super::{BeginError, Notify, OperationHandle, OperationRowsError, reservation_key};
 use crate::plugins::Plugins;
 use adapter_contract::resources::{ProvisionRequest, ReserveRequest, ResourceTag, VolumeNeed};
-use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_base::time::Timestamp;
 use consensus_core::operation::{OperationPhase, OperationRecord, Verb};
@@ -14,7 +13,6 @@ use node_api::access::Owner;
 use node_api::operations::{BeginOperation, OperationView};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
-use node_http::ports::OperationPort;
 use sha2::{Digest as _, Sha256};
 use std::sync::Arc;
 use tokio::sync::broadcast;
@@ -245,9 +243,9 @@ impl OperationService {
     }
 }
 
-#[async_trait]
-impl OperationPort for OperationService {
-    async fn begin(
+impl OperationService {
+    /// Starts an operation. A repeated idempotency key from the same principal returns the same operation.
+    pub async fn begin(
         &self,
         principal: &str,
         idempotency_key: Option<String>,
@@ -258,26 +256,31 @@ impl OperationPort for OperationService {
         Ok(self.view(&begun))
     }
 
-    async fn get(&self, id: TaskId) -> Result<OperationView, ApiError> {
+    /// Returns one operation.
+    pub fn get(&self, id: TaskId) -> Result<OperationView, ApiError> {
         let found = self.handle.get(id)?;
         found.map(|record| self.view(&record)).ok_or_else(|| ApiError::not_found(format!("operation {id}")))
     }
 
-    async fn list(&self, page: &PageRequest) -> Result<Page<OperationView>, ApiError> {
+    /// A page, newest first.
+    pub fn list(&self, page: &PageRequest) -> Result<Page<OperationView>, ApiError> {
         Ok(Page { total: Some(self.handle.count() as u64), ..self.page(page, |_| true)? })
     }
 
-    fn call_back(&self, adapter: &str, token: &[u8]) -> bool {
+    /// Accepts a callback from an adapter's platform. Returns false if the token is not that adapter's.
+    pub fn call_back(&self, adapter: &str, token: &[u8]) -> bool {
         self.handle.call_back(adapter, token)
     }
 
-    async fn look(&self, id: TaskId) -> Result<OperationView, ApiError> {
+    /// Polls the platform for the operation's state immediately.
+    pub async fn look(&self, id: TaskId) -> Result<OperationView, ApiError> {
         let found = self.handle.get(id)?.ok_or_else(|| ApiError::not_found(format!("operation {id}")))?;
         self.handle.hint(found.resource).await;
         Ok(self.view(&found))
     }
 
-    fn subscribe(&self) -> broadcast::Receiver<Arc<OperationRecord>> {
+    /// Subscribes to changes. Each is sent after it is persisted.
+    pub fn subscribe(&self) -> broadcast::Receiver<Arc<OperationRecord>> {
         self.handle.subscribe()
     }
 }

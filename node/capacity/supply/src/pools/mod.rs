@@ -10,13 +10,11 @@ pub use facts::{PoolFacts, RegionFacts};
 pub use prices::price_warnings;
 
 use crate::plugins::Plugins;
-use async_trait::async_trait;
 use consensus_core::negotiation::{Input, LeasePhase, Signal};
 use cpi::ids::MemberId;
 use cpi::resource::{ChipKind, ComputeClass, Firmness};
 use node_api::pools::{AccessMode, ClassView, InventoryView, PoolSignal, PoolView, RunView};
 use node_api::problem::{ApiError, Code, FieldError};
-use node_http::ports::PoolPort;
 use node_membership::known::KnownMembers;
 use node_tasks::negotiation::{HandleError, NegotiationHandle, PoolState};
 use std::collections::BTreeMap;
@@ -52,7 +50,7 @@ fn first_names(names: &[String]) -> String {
     if rest.is_empty() { first.join(", ") } else { format!("{} and {} more", first.join(", "), rest.len()) }
 }
 
-/// Implements `PoolPort` on top of the negotiation driver.
+/// Lists and manages pools on top of the negotiation driver.
 #[derive(Clone)]
 pub struct PoolService {
     me: MemberId,
@@ -240,37 +238,5 @@ impl From<PoolError> for ApiError {
             PoolError::Price { field } => Self::field(FieldError::new(field, error.to_string())),
             PoolError::Driver(error) => error.into(),
         }
-    }
-}
-
-#[async_trait]
-impl PoolPort for PoolService {
-    async fn list(&self, own_only: bool) -> Result<Vec<PoolView>, ApiError> {
-        Ok(PoolService::list(self, own_only).await?)
-    }
-
-    async fn inventory(&self, pool: &str) -> Result<InventoryView, ApiError> {
-        Ok(PoolService::inventory(self, pool).await?)
-    }
-
-    async fn cordon(&self, pool: &str) -> Result<PoolView, ApiError> {
-        Ok(PoolService::cordon(self, pool, true).await?)
-    }
-
-    async fn uncordon(&self, pool: &str) -> Result<PoolView, ApiError> {
-        Ok(PoolService::cordon(self, pool, false).await?)
-    }
-
-    async fn drain(&self, pool: &str) -> Result<PoolView, ApiError> {
-        // Draining a pool is the same as cordoning it: existing runs are left to finish.
-        Ok(PoolService::cordon(self, pool, true).await?)
-    }
-
-    async fn signal(&self, pool: &str, signal: PoolSignal) -> Result<PoolView, ApiError> {
-        Ok(PoolService::signal(self, pool, signal).await?)
-    }
-
-    async fn cordon_region(&self, cordoned: bool) -> Result<Vec<PoolView>, ApiError> {
-        Ok(self.drain_region(cordoned).await?)
     }
 }

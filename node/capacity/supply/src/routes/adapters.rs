@@ -1,5 +1,6 @@
 //! `/v1/adapters`: the backends of this region's pools, and plugin management.
 
+use crate::adapters::Adapters;
 use crate::plugins::Plugins;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
@@ -10,7 +11,7 @@ use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::platforms::{ServerView, VolumeView};
 use node_api::problem::ApiError;
 use node_dependencies::{Kind, Removal, RemovalQuery};
-use node_http::extract::{Json, Path, Query};
+use node_http::extract::{Json, Path, Query, Service};
 use node_http::idempotency::answer_once;
 use node_http::state::AppState;
 use node_registry::routes::identifiers::Nothing;
@@ -29,11 +30,11 @@ const LINES_MAX: usize = 500;
 #[utoipa::path(get, path = "/v1/adapters", tag = "adapters", params(PageQuery),
     responses((status = 200, description = "A page", body = Page<AdapterView>)))]
 pub async fn list(
-    State(state): State<AppState>,
+    Service(adapters): Service<Arc<Adapters>>,
     Query(query): Query<PageQuery>,
 ) -> Result<Json<Page<AdapterView>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), "adapters")?;
-    let mut all = state.services().adapters()?.list().await;
+    let mut all = adapters.list().await;
     all.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(Json(page.cut(all, |adapter| adapter.name.clone())))
 }
@@ -42,8 +43,11 @@ pub async fn list(
 #[utoipa::path(get, path = "/v1/adapters/{adapter}", tag = "adapters",
     params(("adapter" = String, Path, description = "The adapter's name")),
     responses((status = 200, description = "The adapter", body = AdapterDetail)))]
-pub async fn show(State(state): State<AppState>, Path(name): Path<String>) -> Result<Json<AdapterDetail>, ApiError> {
-    Ok(Json(state.services().adapters()?.show(&name).await?))
+pub async fn show(
+    Service(adapters): Service<Arc<Adapters>>,
+    Path(name): Path<String>,
+) -> Result<Json<AdapterDetail>, ApiError> {
+    Ok(Json(adapters.show(&name).await?))
 }
 
 /// Lists the servers that an adapter's platform currently reports, with their free capacity, chip partitions and
@@ -52,12 +56,12 @@ pub async fn show(State(state): State<AppState>, Path(name): Path<String>) -> Re
     params(("adapter" = String, Path, description = "The adapter's name"), PageQuery),
     responses((status = 200, description = "A page", body = Page<ServerView>)))]
 pub async fn servers(
-    State(state): State<AppState>,
+    Service(adapters): Service<Arc<Adapters>>,
     Path(name): Path<String>,
     Query(query): Query<PageQuery>,
 ) -> Result<Json<Page<ServerView>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("servers\n{name}"))?;
-    let (servers, _) = state.services().adapters()?.platform(&name).await?;
+    let (servers, _) = adapters.platform(&name).await?;
     Ok(Json(page.cut(servers, |server| server.id.clone())))
 }
 
@@ -66,12 +70,12 @@ pub async fn servers(
     params(("adapter" = String, Path, description = "The adapter's name"), PageQuery),
     responses((status = 200, description = "A page", body = Page<VolumeView>)))]
 pub async fn volumes(
-    State(state): State<AppState>,
+    Service(adapters): Service<Arc<Adapters>>,
     Path(name): Path<String>,
     Query(query): Query<PageQuery>,
 ) -> Result<Json<Page<VolumeView>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("volumes\n{name}"))?;
-    let (_, volumes) = state.services().adapters()?.platform(&name).await?;
+    let (_, volumes) = adapters.platform(&name).await?;
     Ok(Json(page.cut(volumes, |volume| volume.id.clone())))
 }
 
@@ -88,7 +92,7 @@ pub async fn register(
     super::chip_names::move_to_config(&mut body)?;
     super::chip_names::refuse_mistyped(&body)?;
     let Json(request) = Json::<RegisterPlugin>::from_value(&body)?;
-    let (adapters, body) = (state.services().adapters()?, json!(request));
+    let (adapters, body) = (state.service::<Arc<Adapters>>()?, json!(request));
     let register = || adapters.register(request);
     answer_once(state.repeats(), &headers, "register-plugin", &body, StatusCode::CREATED, register).await
 }
@@ -111,7 +115,7 @@ pub async fn remove(
     State(state): State<AppState>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    let adapters = state.services().adapters()?;
+    let adapters = state.service::<Arc<Adapters>>()?;
     let mut pools = Vec::new();
     if let Some(plugins) = state.extension::<Arc<Plugins>>() {
         plugins.check_removable(&name)?;
@@ -143,7 +147,7 @@ pub async fn swap(
     headers: HeaderMap,
     Json(request): Json<SwapPlugin>,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
-    let (adapters, body) = (state.services().adapters()?, json!([name, request]));
+    let (adapters, body) = (state.service::<Arc<Adapters>>()?, json!([name, request]));
     let metrics = state.metrics();
     let swap = || async move { counted(metrics, adapters.swap(&name, request).await) };
     answer_once(state.repeats(), &headers, "swap-plugin", &body, StatusCode::OK, swap).await
@@ -160,7 +164,7 @@ pub async fn rollback(
     headers: HeaderMap,
     Json(Nothing {}): Json<Nothing>,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
-    let adapters = state.services().adapters()?;
+    let adapters = state.service::<Arc<Adapters>>()?;
     let (metrics, body) = (state.metrics(), json!(name));
     let rollback = || async move { counted(metrics, adapters.rollback(&name).await) };
     answer_once(state.repeats(), &headers, "rollback-plugin", &body, StatusCode::OK, rollback).await
@@ -178,11 +182,11 @@ fn counted<T>(metrics: &Metrics, changed: Result<T, ApiError>) -> Result<T, ApiE
     params(("adapter" = String, Path, description = "The adapter's name")),
     responses((status = 200, description = "The adapter", body = AdapterDetail)))]
 pub async fn reset(
-    State(state): State<AppState>,
+    adapters: Result<Service<Arc<Adapters>>, ApiError>,
     Path(name): Path<String>,
     Json(Nothing {}): Json<Nothing>,
 ) -> Result<Json<AdapterDetail>, ApiError> {
-    Ok(Json(state.services().adapters()?.reset(&name).await?))
+    Ok(Json(adapters?.0.reset(&name).await?))
 }
 
 /// Options for reading a plugin's log.
@@ -200,7 +204,7 @@ pub struct LinesQuery {
     params(("adapter" = String, Path, description = "The adapter's name"), LinesQuery),
     responses((status = 200, description = "The lines, oldest first", body = AdapterLog)))]
 pub async fn logs(
-    State(state): State<AppState>,
+    Service(adapters): Service<Arc<Adapters>>,
     Path(name): Path<String>,
     Query(query): Query<LinesQuery>,
 ) -> Result<Json<AdapterLog>, ApiError> {
@@ -208,7 +212,7 @@ pub async fn logs(
     if !(1..=LINES_MAX).contains(&lines) {
         return Err(ApiError::parameter("lines", format!("expected 1 to {LINES_MAX}")));
     }
-    Ok(Json(state.services().adapters()?.logs(&name, lines).await?))
+    Ok(Json(adapters.logs(&name, lines)?))
 }
 
 /// Starts the conformance suite in one of an adapter's pools. The suite starts and stops real runs, so the pool must be
@@ -217,17 +221,20 @@ pub async fn logs(
     params(("adapter" = String, Path, description = "The adapter's name")),
     responses((status = 202, description = "The suite has started; poll with GET for the result", body = AdapterTestView)))]
 pub async fn begin_test(
-    State(state): State<AppState>,
+    adapters: Result<Service<Arc<Adapters>>, ApiError>,
     Path(name): Path<String>,
     Json(request): Json<TestPlugin>,
 ) -> Result<(StatusCode, Json<AdapterTestView>), ApiError> {
-    Ok((StatusCode::ACCEPTED, Json(state.services().adapters()?.begin_test(&name, request).await?)))
+    Ok((StatusCode::ACCEPTED, Json(adapters?.0.begin_test(&name, request).await?)))
 }
 
 /// Returns an adapter's latest conformance suite run since the node started.
 #[utoipa::path(get, path = "/v1/adapters/{adapter}/test", tag = "adapters",
     params(("adapter" = String, Path, description = "The adapter's name")),
     responses((status = 200, description = "The suite", body = AdapterTestView)))]
-pub async fn test(State(state): State<AppState>, Path(name): Path<String>) -> Result<Json<AdapterTestView>, ApiError> {
-    Ok(Json(state.services().adapters()?.test(&name).await?))
+pub async fn test(
+    Service(adapters): Service<Arc<Adapters>>,
+    Path(name): Path<String>,
+) -> Result<Json<AdapterTestView>, ApiError> {
+    Ok(Json(adapters.test(&name)?))
 }

@@ -7,7 +7,9 @@ use node_dependencies::{Kind, Mode, Removal, RemovalQuery};
 use node_http::extract::{Json, Query, Service};
 use node_http::state::AppState;
 use node_membership::proposals::ProposalDriver;
+use node_membership::service::MemberService;
 use node_tasks::negotiation::NegotiationHandle;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The time in which partners learn what a cascade has ended, and sign the last receipts.
@@ -63,5 +65,5 @@ pub async fn leave(
         tokio::time::sleep(SETTLING_TIME).await;
     }
 
-    Ok(Json(state.services().members()?.expel(&me.to_string(), Some("it left the federation")).await?))
+    Ok(Json(state.service::<Arc<MemberService>>()?.expel(&me.to_string(), Some("it left the federation")).await?))
 }

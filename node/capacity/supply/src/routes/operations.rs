@@ -45,7 +45,7 @@ pub async fn begin(
     headers: HeaderMap,
     Json(request): Json<BeginOperation>,
 ) -> Result<(StatusCode, Json<OperationView>), ApiError> {
-    state.services().room()?;
+    state.check_free_space()?;
     let key = key_of(&headers)?;
     if request.webhook.is_some() {
         // A webhook makes the node send requests that are signed with a secret from its vault.
@@ -70,14 +70,15 @@ pub async fn begin(
     }
 
     let mut reservation = super::spending::reserve(&state, &owner, key.as_deref(), &request).await?;
-    let operation = match (state.extension::<Arc<OperationService>>(), state.extension::<Arc<dyn MachineGate>>()) {
-        (Some(service), Some(gate)) => {
+    let service = state.service::<Arc<OperationService>>()?;
+    let operation = match state.extension::<Arc<dyn MachineGate>>() {
+        Some(gate) => {
             let record = service.record(&owner, key.as_deref(), request)?;
             let is_repetition = service.handle.get(record.id)?.is_some();
             let begun = if is_repetition { service.handle.begin(record).await? } else { gate.begin(record).await? };
             service.view(&begun)
         }
-        _ => state.services().operations()?.begin(&owner, key, request).await?,
+        None => service.begin(&owner, key, request).await?,
     };
     reservation.confirm();
     Ok((StatusCode::ACCEPTED, Json(operation)))
@@ -95,8 +96,8 @@ fn project_of(state: &AppState, caller: &Caller, resource: Option<&str>) -> Resu
     Ok(project)
 }
 
-async fn visible(state: &AppState, caller: &Caller, id: TaskId) -> Result<OperationView, ApiError> {
-    let operation = Some(state.services().operations()?.get(id).await?);
+fn visible(service: &OperationService, caller: &Caller, id: TaskId) -> Result<OperationView, ApiError> {
+    let operation = Some(service.get(id)?);
     let operation = operation.filter(|operation| caller.may(Machines, &operation.project));
     operation.ok_or_else(|| hidden(ApiError::not_found(format!("operation {id}"))))
 }
@@ -105,16 +106,14 @@ async fn visible(state: &AppState, caller: &Caller, id: TaskId) -> Result<Operat
 #[utoipa::path(get, path = "/v1/operations", tag = "operations", params(PageQuery),
     responses((status = 200, description = "A page", body = Page<OperationView>)))]
 pub async fn list(
-    State(state): State<AppState>,
-    service: Result<Service<Arc<OperationService>>, ApiError>,
+    Service(service): Service<Arc<OperationService>>,
     caller: Caller,
     Query(query): Query<PageQuery>,
 ) -> Result<Json<Page<OperationView>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), "operations")?;
     if caller.rights().region.has(Machines) {
-        return Ok(Json(state.services().operations()?.list(&page).await?));
+        return Ok(Json(service.list(&page)?));
     }
-    let Service(service) = service?;
     let page = spawn_blocking(move || service.page(&page, |project| caller.may(Machines, project))).await;
     Ok(Json(page.map_err(|_| ApiError::new(Code::Internal, "failed to search the operations"))??))
 }
@@ -124,11 +123,11 @@ pub async fn list(
     params(("id" = String, Path, description = "The operation's id")),
     responses((status = 200, description = "The operation", body = OperationView)))]
 pub async fn get(
-    State(state): State<AppState>,
+    Service(service): Service<Arc<OperationService>>,
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<OperationView>, ApiError> {
-    Ok(Json(visible(&state, &caller, operation_id(&id)?).await?))
+    Ok(Json(visible(&service, &caller, operation_id(&id)?)?))
 }
 
 /// Polls the platform immediately. If a released machine has reappeared, it is released again.
@@ -136,14 +135,15 @@ pub async fn get(
     params(("id" = String, Path, description = "The operation's id")),
     responses((status = 200, description = "The operation's current state", body = OperationView)))]
 pub async fn look(
-    State(state): State<AppState>,
+    service: Result<Service<Arc<OperationService>>, ApiError>,
     caller: Caller,
     Path(id): Path<String>,
     Json(Nothing {}): Json<Nothing>,
 ) -> Result<Json<OperationView>, ApiError> {
     let id = operation_id(&id)?;
-    visible(&state, &caller, id).await?;
-    Ok(Json(state.services().operations()?.look(id).await?))
+    let Service(service) = service?;
+    visible(&service, &caller, id)?;
+    Ok(Json(service.look(id).await?))
 }
 
 /// The query parameters of a callback. Unknown parameters are ignored.
@@ -167,7 +167,7 @@ pub async fn call_back(
 ) -> Result<StatusCode, ApiError> {
     let in_header = request.headers().get(header::AUTHORIZATION).and_then(|header| bearer(header.as_bytes()));
     let token = query.token.as_deref().map(str::as_bytes).or(in_header).unwrap_or_default();
-    if !state.services().operations().is_ok_and(|operations| operations.call_back(&adapter, token)) {
+    if !state.extension::<Arc<OperationService>>().is_some_and(|operations| operations.call_back(&adapter, token)) {
         state.metrics().authz_denied.inc();
         let detail = format!(
             "token: expected the callback token, not the API key: the secret stored with `causeway vault put callback/ADAPTER --trim`, at least \

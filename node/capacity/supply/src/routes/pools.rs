@@ -11,7 +11,7 @@ use node_api::pools::{InventoryView, PoolSignal, PoolView};
 use node_api::prices::PricedPool;
 use node_api::problem::ApiError;
 use node_http::caller::Caller;
-use node_http::extract::{Json, Path, Query};
+use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use node_registry::routes::identifiers::Nothing;
 use serde::Deserialize;
@@ -43,7 +43,7 @@ pub async fn list(
     Query(query): Query<PoolQuery>,
 ) -> Result<Json<Page<PricedPool>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("pools\n{}", query.own))?;
-    let mut all = state.services().pools()?.list(query.own).await?;
+    let mut all = state.service::<Arc<PoolService>>()?.list(query.own).await?;
     if caller.rights().is_supplier_only()
         && let Some(plugins) = state.extension::<Arc<Plugins>>()
     {
@@ -65,10 +65,10 @@ pub async fn list(
     params(("pool" = String, Path, description = "The pool's name")),
     responses((status = 200, description = "The pool and its runs", body = InventoryView)))]
 pub async fn inventory(
-    State(state): State<AppState>,
+    Service(pools): Service<Arc<PoolService>>,
     Path(pool): Path<String>,
 ) -> Result<Json<InventoryView>, ApiError> {
-    Ok(Json(state.services().pools()?.inventory(&pool).await?))
+    Ok(Json(pools.inventory(&pool).await?))
 }
 
 /// Takes a pool out of service for new work.
@@ -76,11 +76,11 @@ pub async fn inventory(
     params(("pool" = String, Path, description = "The pool's name")),
     responses((status = 200, description = "The pool", body = PoolView)))]
 pub async fn cordon(
-    State(state): State<AppState>,
+    pools: Result<Service<Arc<PoolService>>, ApiError>,
     Path(pool): Path<String>,
     Json(Nothing {}): Json<Nothing>,
 ) -> Result<Json<PoolView>, ApiError> {
-    Ok(Json(state.services().pools()?.cordon(&pool).await?))
+    Ok(Json(pools?.0.cordon(&pool, true).await?))
 }
 
 /// Puts a pool back into service.
@@ -88,7 +88,7 @@ pub async fn cordon(
     params(("pool" = String, Path, description = "The pool's name")),
     responses((status = 200, description = "The pool", body = PoolView)))]
 pub async fn uncordon(
-    State(state): State<AppState>,
+    pools: Result<Service<Arc<PoolService>>, ApiError>,
     Path(pool): Path<String>,
     hosts: HostService,
     Json(Nothing {}): Json<Nothing>,
@@ -96,7 +96,7 @@ pub async fn uncordon(
     if let Ok(hosts) = hosts {
         hosts.0.clear_deadline(Scope::Pool(pool.clone())).await?;
     }
-    Ok(Json(state.services().pools()?.uncordon(&pool).await?))
+    Ok(Json(pools?.0.cordon(&pool, false).await?))
 }
 
 /// Takes a pool out of service and lets its runs finish, or moves them at a deadline.
@@ -104,13 +104,14 @@ pub async fn uncordon(
     params(("pool" = String, Path, description = "The pool's name")),
     responses((status = 200, description = "The pool", body = PoolView)))]
 pub async fn drain(
-    State(state): State<AppState>,
+    pools: Result<Service<Arc<PoolService>>, ApiError>,
     Path(pool): Path<String>,
     hosts: HostService,
     Json(request): Json<DrainRequest>,
 ) -> Result<Json<PoolView>, ApiError> {
     let deadline = deadline_of(&request)?;
-    let drained = Json(state.services().pools()?.drain(&pool).await?);
+    // Draining a pool is the same as cordoning it: existing runs are left to finish.
+    let drained = Json(pools?.0.cordon(&pool, true).await?);
     if let Some(deadline) = deadline {
         hosts?.0.set_deadline(Scope::Pool(pool), deadline).await?;
     } else if let Ok(hosts) = hosts {
@@ -124,11 +125,11 @@ pub async fn drain(
     params(("pool" = String, Path, description = "The pool's name")),
     responses((status = 200, description = "The pool", body = PoolView)))]
 pub async fn signal(
-    State(state): State<AppState>,
+    pools: Result<Service<Arc<PoolService>>, ApiError>,
     Path(pool): Path<String>,
     Json(signal): Json<PoolSignal>,
 ) -> Result<Json<PoolView>, ApiError> {
-    Ok(Json(state.services().pools()?.signal(&pool, signal).await?))
+    Ok(Json(pools?.0.signal(&pool, signal).await?))
 }
 
 /// Stops all of this region's pools from accepting new work. Each pool's own cordon setting is unchanged.
@@ -174,7 +175,7 @@ pub async fn drain_region(
 }
 
 async fn switch_region(state: &AppState, cordoned: bool) -> Result<Json<Page<PoolView>>, ApiError> {
-    let items = state.services().pools()?.cordon_region(cordoned).await?;
+    let items = state.service::<Arc<PoolService>>()?.drain_region(cordoned).await?;
     let total = Some(items.len() as u64);
     Ok(Json(Page { items, next_page_token: None, total }))
 }

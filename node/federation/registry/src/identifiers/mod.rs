@@ -25,27 +25,22 @@ pub use error::IdentifierError;
 use node_api::disputes::IdentifierDispute;
 pub use node_api::identifiers::RegistrationAck;
 use node_api::identifiers::{IdentifierView, ResolvedView, RevisionView, StatisticsRow};
+use node_api::page::{Page as ApiPage, PageRequest};
 use node_api::problem::ApiError;
 use node_api::time::rfc3339;
 use render::{pending_view, refused_view, region_of, view};
 use std::sync::Arc;
 pub use writes::{Registered, WrittenIdentifier};
 
-/// The criteria and page of an identifier search.
-#[derive(Debug, Clone, Default)]
-pub struct FindIdentifiers {
+/// The criteria of an identifier search.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Search {
     /// Prefix of the text.
     pub prefix: Option<String>,
     /// Filter expression.
     pub filter: Option<String>,
-    /// Include retired identifiers.
-    pub retired: bool,
-    /// Return only retired identifiers.
-    pub only_retired: bool,
-    /// Items in the page.
-    pub limit: usize,
-    /// The cursor returned with the previous page.
-    pub after: Option<Vec<u8>>,
+    /// `active` (default), `retired`, `pending` or `all`.
+    pub state: Option<String>,
 }
 
 /// Provides the status of an identifier's pool from capacity digests.
@@ -313,22 +308,32 @@ impl IdentifierService {
         }
     }
 
-    /// Returns a page of identifiers and the cursor of the next page.
-    pub fn search(&self, find: &FindIdentifiers) -> Result<(Vec<IdentifierView>, Option<Vec<u8>>), IdentifierError> {
+    /// Returns a page of matches, ordered by identifier text.
+    pub fn search(&self, find: &Search, request: &PageRequest) -> Result<ApiPage<IdentifierView>, IdentifierError> {
+        let state = find.state.as_deref().unwrap_or("active");
+        if state == "pending" {
+            let place = |view: &IdentifierView| format!("{}\n{}\n{:020}", view.cpi, view.owner, view.revision);
+            let mut all = self.waiting(find)?;
+            all.sort_by_key(place);
+            return Ok(request.cut(all, place));
+        }
+
         let query = SearchQuery {
             prefix: find.prefix.clone(),
             filter: find.filter.as_deref().map(addresses::parse_filter).transpose()?,
-            retired: find.retired || find.only_retired,
+            retired: matches!(state, "all" | "retired"),
             owner: None,
-            limit: find.limit,
-            after: find.after.clone(),
+            limit: request.limit,
+            after: request.after.clone(),
         };
         let reader = self.registry.reader();
         let pools = self.pools_for(query.filter.as_ref());
         let (dictionary, statuses) = (self.dictionary.current(), statuses(&pools));
         let search = |query: &SearchQuery| reader.search_with_status(query, &dictionary, &statuses);
-        let page = if find.only_retired { retired_page(query, search) } else { search(&query) };
-        Ok((page.items.iter().map(|record| self.view_at(&reader, record, None)).collect(), page.next))
+        let page = if state == "retired" { retired_page(query, search) } else { search(&query) };
+
+        let items = page.items.iter().map(|record| self.view_at(&reader, record, None)).collect();
+        Ok(ApiPage { items, next_page_token: page.next.map(|place| request.token(&place)), total: None })
     }
 
     /// The known pools if `filter` tests their status, and none otherwise.
@@ -337,8 +342,8 @@ impl IdentifierService {
         source.map(|source| source.pools()).unwrap_or_default()
     }
 
-    /// Returns all members' pending changes that this node knows of, ordered by identifier text.
-    pub fn waiting(&self, find: &FindIdentifiers) -> Result<Vec<IdentifierView>, IdentifierError> {
+    /// Returns all members' pending changes that this node knows of.
+    fn waiting(&self, find: &Search) -> Result<Vec<IdentifierView>, IdentifierError> {
         let filter = find.filter.as_deref().map(addresses::parse_filter).transpose()?;
         let prefix = find.prefix.as_deref().map(normal_prefix);
         let (reader, dictionary) = (self.registry.reader(), self.dictionary.current());
@@ -354,10 +359,7 @@ impl IdentifierService {
                     })
                 })
         };
-        let mut views: Vec<IdentifierView> =
-            self.registry.pending().iter().map(|claim| pending_view(&reader, claim)).filter(matches).collect();
-        views.sort_by(|a, b| (&a.cpi, &a.owner, a.revision).cmp(&(&b.cpi, &b.owner, b.revision)));
-        Ok(views)
+        Ok(self.registry.pending().iter().map(|claim| pending_view(&reader, claim)).filter(matches).collect())
     }
 
     /// Returns the committed identifier for `key`, or else a pending claim: this member's if it has one, otherwise that

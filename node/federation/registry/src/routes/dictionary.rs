@@ -1,6 +1,9 @@
 //! `/v1/dictionary`: the active release, its changes, and the list of releases.
 
-use crate::dictionary::{DictionaryEditor, ReleaseHistory, ReleaseOutcome, load_release, off_thread};
+use crate::dictionary::{
+    DictionaryEditor, DictionaryService, ReleaseHistory, ReleaseOutcome, load_release, off_thread,
+};
+use crate::interface::Registry;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
@@ -8,15 +11,15 @@ use cpi::dictionary::Dictionary;
 use node_api::dictionary_changes::{
     DictionaryChangeOutcome, DictionaryChangeRequest, ProposedRelease, PublishedRelease, ReleaseDetail,
 };
-use node_api::identifiers::ReleaseView;
 use node_api::page::{Page, PageQuery, PageRequest};
-use node_api::problem::{ApiError, Code};
+use node_api::problem::ApiError;
 use node_api::proposals::ChangeView;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::idempotency::{Answer, key_of};
 use node_http::state::AppState;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use utoipa::IntoParams;
 
 /// Selects a part of the dictionary.
@@ -33,31 +36,28 @@ pub struct DictionaryQuery {
 /// Returns the dictionary release that is active on this node.
 #[utoipa::path(get, path = "/v1/dictionary", tag = "dictionary", params(DictionaryQuery),
     responses((status = 200, description = "The tables' sizes, one table, or one entry", body = Object)))]
-pub async fn get(State(state): State<AppState>, Query(query): Query<DictionaryQuery>) -> Result<Json<Value>, ApiError> {
-    node_api::dictionary::select(&state.services().current_dictionary(), query.table, query.code).map(Json)
+pub async fn get(
+    Service(dictionary): Service<DictionaryService>,
+    Query(query): Query<DictionaryQuery>,
+) -> Result<Json<Value>, ApiError> {
+    node_api::dictionary::select(&dictionary.current(), query.table, query.code).map(Json)
 }
 
 /// All releases, newest first, with their publishers and changes.
 #[utoipa::path(get, path = "/v1/dictionary/releases", tag = "dictionary", params(PageQuery),
     responses((status = 200, description = "A page", body = Page<ReleaseDetail>)))]
 pub async fn releases(
-    State(state): State<AppState>,
+    Service(dictionary): Service<DictionaryService>,
+    Service(registry): Service<Arc<dyn Registry>>,
+    Service(history): Service<ReleaseHistory>,
     Query(query): Query<PageQuery>,
 ) -> Result<Json<Page<ReleaseDetail>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), "releases")?;
-    let port = state.services().dictionary.as_ref();
-    let all = port.map_or_else(Vec::new, |port| port.releases());
+    let all = dictionary.releases(&registry.reader());
     // Invert the number so that the newest release sorts first.
     let Page { items, next_page_token, total } = page.cut(all, |release| format!("{:010}", u32::MAX - release.release));
 
-    let history = state.extension::<ReleaseHistory>().cloned();
-    let describe = move |view: ReleaseView| match &history {
-        Some(history) => history.describe(view),
-        None => {
-            ReleaseDetail { view, publisher: None, approvers: Vec::new(), added: 0, changed: 0, changes: Vec::new() }
-        }
-    };
-    let items = off_thread(move || Ok(items.into_iter().map(describe).collect())).await?;
+    let items = off_thread(move || Ok(items.into_iter().map(|view| history.describe(view)).collect())).await?;
     Ok(Json(Page { items, next_page_token, total }))
 }
 
@@ -97,8 +97,11 @@ pub async fn change(
 #[utoipa::path(get, path = "/v1/dictionary/releases/{release}", tag = "dictionary",
     params(("release" = u32, Path, description = "The release's number")),
     responses((status = 200, description = "The document", body = Object, content_type = "application/json")))]
-pub async fn document(State(state): State<AppState>, Path(release): Path<u32>) -> Result<Response, ApiError> {
-    let published = state.services().dictionary.as_ref().and_then(|port| port.document(release));
+pub async fn document(
+    Service(registry): Service<Arc<dyn Registry>>,
+    Path(release): Path<u32>,
+) -> Result<Response, ApiError> {
+    let published = registry.reader().release(release);
     let first = || (release == Dictionary::first().release()).then(|| Dictionary::FIRST_RELEASE.as_bytes().to_vec());
     let document = published.or_else(first);
     let document = document.ok_or_else(|| ApiError::not_found(format!("dictionary release {release} here")))?;
@@ -120,19 +123,12 @@ pub async fn publish(
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
     let bytes = document.to_string();
     let release = load_release(bytes.as_bytes()).map_err(ApiError::field)?;
-    let port = state.services().dictionary.as_ref();
-    let port =
-        port.ok_or_else(|| ApiError::new(Code::NotJoined, "releases cannot be published until the node has joined"))?;
+    let editor = state.service::<DictionaryEditor>()?;
 
-    let editor = state.extension::<DictionaryEditor>();
     let publish = || async move {
-        // A program that embeds the router may provide only the port.
-        let (status, body) = match editor {
-            None => (StatusCode::CREATED, json!(port.publish(bytes.as_bytes()).await?)),
-            Some(editor) => match editor.publish(release, bytes.as_bytes()).await? {
-                ReleaseOutcome::Published(published) => (StatusCode::CREATED, json!(published)),
-                ReleaseOutcome::Proposed(proposed) => (StatusCode::ACCEPTED, json!(proposed)),
-            },
+        let (status, body) = match editor.publish(release, bytes.as_bytes()).await? {
+            ReleaseOutcome::Published(published) => (StatusCode::CREATED, json!(published)),
+            ReleaseOutcome::Proposed(proposed) => (StatusCode::ACCEPTED, json!(proposed)),
         };
         Ok(Answer { status: status.as_u16(), etag: None, body })
     };

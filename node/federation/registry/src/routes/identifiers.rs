@@ -1,5 +1,6 @@
 //! `/v1/identifiers`: register, read, search, revise, retire, history.
 
+use crate::identifiers::{IdentifierService, Search, WrittenIdentifier};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -9,10 +10,9 @@ use node_api::identifiers::requests::{IdentifierText, NewIdentifier, RetireReque
 use node_api::identifiers::{IdentifierView, RegistrationAck, RevisionView, StatisticsRow};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, FieldError};
-use node_http::extract::{Json, Path, Query};
-use node_http::fresh::{Fresh, etag, expected_revision, reach};
+use node_http::extract::{Json, Path, Query, Service};
+use node_http::fresh::{Fresh, etag, expected_revision};
 use node_http::idempotency::{Answer, key_of};
-use node_http::ports::{IdentifierPort, Search, Written};
 use node_http::state::AppState;
 use node_telemetry::spawn::spawn_blocking;
 use serde::{Deserialize, Serialize};
@@ -91,6 +91,14 @@ pub fn instant(name: &str, text: Option<&str>) -> Result<Option<u64>, ApiError> 
     u64::try_from(at.as_millisecond()).map(Some).map_err(|_| wrong())
 }
 
+/// Waits until this replica is as fresh as `consistency` requires. Fails if no quorum can be reached in time.
+pub(super) async fn reach(consistency: Consistency, service: &IdentifierService) -> Result<(), ApiError> {
+    match consistency {
+        Consistency::Stale | Consistency::Default => Ok(()),
+        Consistency::Linearizable => Ok(service.registry().catch_up().await?),
+    }
+}
+
 /// Runs a potentially long read on a blocking thread.
 pub async fn scan<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
@@ -100,15 +108,15 @@ pub async fn scan<T: Send + 'static>(
 }
 
 /// Performs a write at most once per `Idempotency-Key`, and adds freshness headers to the response.
-async fn write<F: Future<Output = Result<Written, ApiError>>>(
+async fn write<F: Future<Output = Result<WrittenIdentifier, ApiError>>>(
     state: &AppState,
     headers: &HeaderMap,
     scope: &str,
     body: Value,
     committed: StatusCode,
-    write: impl FnOnce(Arc<dyn IdentifierPort>) -> F,
+    write: impl FnOnce(Arc<IdentifierService>) -> F,
 ) -> Result<Response, ApiError> {
-    let service = Arc::clone(state.services().identifiers()?);
+    let service = Arc::clone(state.service::<Arc<IdentifierService>>()?);
     let perform = || async move {
         let written = write(service).await?;
         let status = if written.committed { committed } else { StatusCode::ACCEPTED };
@@ -131,7 +139,7 @@ fn respond(reply: Answer, state: &AppState) -> Result<Response, ApiError> {
     if let Some(value) = location.filter(|_| reply.status != 200).and_then(|path| HeaderValue::from_str(&path).ok()) {
         headers.insert(header::LOCATION, value);
     }
-    Ok(Fresh(state.services().identifiers()?.freshness(), response).into_response())
+    Ok(Fresh(state.service::<Arc<IdentifierService>>()?.registry().freshness(), response).into_response())
 }
 
 /// Builds the response without a body for `Prefer: return=minimal` (RFC 7240).
@@ -168,16 +176,18 @@ pub async fn register(
     headers: HeaderMap,
     Json(body): Json<NewIdentifier>,
 ) -> Result<Response, ApiError> {
-    state.services().room()?;
+    state.check_free_space()?;
     let brief = prefers_minimal(&headers);
     if brief && body.key.is_none() && key_of(&headers)?.is_none() {
-        let service = state.services().identifiers()?;
+        let service = state.service::<Arc<IdentifierService>>()?;
+        service.check_registration(&body.cpi)?;
         let receipt = service.register_briefly(&body.cpi).await?;
-        return Ok(Fresh(service.freshness(), acknowledge(receipt)).into_response());
+        return Ok(Fresh(service.registry().freshness(), acknowledge(receipt)).into_response());
     }
     let (digest, key) = (json!(body), body.key.as_deref().map(key).transpose()?);
     write(&state, &headers, "register", digest, StatusCode::CREATED, |service| async move {
-        service.register(&body.cpi, key).await
+        service.check_registration(&body.cpi)?;
+        Ok(service.register(&body.cpi, key).await?)
     })
     .await
 }
@@ -186,10 +196,10 @@ pub async fn register(
 #[utoipa::path(get, path = "/v1/identifiers", tag = "identifiers", params(SearchQuery),
     responses((status = 200, description = "A page", body = Page<IdentifierView>)))]
 pub async fn search(
-    State(state): State<AppState>,
+    Service(service): Service<Arc<IdentifierService>>,
     Query(query): Query<SearchQuery>,
 ) -> Result<Fresh<Json<Page<IdentifierView>>>, ApiError> {
-    reach(query.consistency, &state).await?;
+    reach(query.consistency, &service).await?;
     let list = format!("identifiers\n{:?}\n{:?}\n{:?}", query.prefix, query.filter, query.state);
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), &list)?;
     if let Some(state) = query.state.as_deref()
@@ -198,9 +208,8 @@ pub async fn search(
         return Err(ApiError::parameter("state", "expected active, retired, pending or all"));
     }
     let search = Search { prefix: query.prefix, filter: query.filter, state: query.state };
-    let service = state.services().identifiers()?.clone();
-    let freshness = service.freshness();
-    let found = scan(move || service.search(&search, &page)).await?;
+    let freshness = service.registry().freshness();
+    let found = scan(move || Ok(service.search(&search, &page)?)).await?;
     Ok(Fresh(freshness, Json(found)))
 }
 
@@ -208,13 +217,12 @@ pub async fn search(
 #[utoipa::path(get, path = "/v1/identifiers/{key}", tag = "identifiers", params(("key" = String, Path, description = "The stable key"), GetQuery),
     responses((status = 200, description = "The identifier", body = IdentifierView)))]
 pub async fn get(
-    State(state): State<AppState>,
+    Service(service): Service<Arc<IdentifierService>>,
     Path(path): Path<String>,
     Query(query): Query<GetQuery>,
 ) -> Result<Response, ApiError> {
     let (key, at) = (key(&path)?, instant("at", query.at.as_deref())?);
-    reach(query.consistency, &state).await?;
-    let service = state.services().identifiers()?;
+    reach(query.consistency, &service).await?;
     let view = match (query.pending, at) {
         (true, Some(_)) => return Err(ApiError::parameter("pending", "cannot be combined with `at`")),
         (true, None) => service.get_or_pending(key)?,
@@ -223,7 +231,7 @@ pub async fn get(
     // A pending or refused change is not a revision, so it has no ETag.
     let is_revision = view.pending.is_none() && view.state != "refused";
     let tag = is_revision.then(|| etag(view.revision));
-    let mut response = Fresh(service.freshness(), Json(view)).into_response();
+    let mut response = Fresh(service.registry().freshness(), Json(view)).into_response();
     if let Some(tag) = tag {
         response.headers_mut().insert(header::ETAG, tag);
     }
@@ -245,10 +253,11 @@ pub async fn revise(
     Json(body): Json<IdentifierText>,
 ) -> Result<Response, ApiError> {
     let (stable, revision) = (key(&path)?, expected_revision(&headers)?);
-    state.services().room()?;
+    state.check_free_space()?;
     let digest = json!([path, revision, body]);
     write(&state, &headers, "revise", digest, StatusCode::OK, |service| async move {
-        service.revise(stable, &body.cpi, revision).await
+        service.check_change(stable, Some(&body.cpi))?;
+        Ok(service.revise(stable, &body.cpi, revision).await?)
     })
     .await
 }
@@ -272,7 +281,8 @@ pub async fn retire(
     let successor: Option<StableKey> = request.successor.as_deref().map(str::parse).transpose().map_err(wrong)?;
     let digest = json!([path, revision, request]);
     write(&state, &headers, "retire", digest, StatusCode::OK, |service| async move {
-        service.retire(stable, revision, successor).await
+        service.check_change(stable, None)?;
+        Ok(service.retire(stable, revision, successor).await?)
     })
     .await
 }
@@ -282,15 +292,15 @@ pub async fn retire(
     params(("key" = String, Path, description = "The stable key"), node_api::page::PageQuery),
     responses((status = 200, description = "A page", body = Page<RevisionView>)))]
 pub async fn history(
-    State(state): State<AppState>,
+    Service(service): Service<Arc<IdentifierService>>,
     Path(path): Path<String>,
     Query(query): Query<node_api::page::PageQuery>,
 ) -> Result<Fresh<Json<Page<RevisionView>>>, ApiError> {
     let key = key(&path)?;
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("history\n{path}"))?;
-    let service = state.services().identifiers()?.clone();
-    let freshness = service.freshness();
-    let found = scan(move || service.history(key, &page)).await?;
+    let freshness = service.registry().freshness();
+    let all = scan(move || Ok(service.history(key)?)).await?;
+    let found = page.cut(all, |revision| format!("{:020}", revision.revision));
     Ok(Fresh(freshness, Json(found)))
 }
 
@@ -298,7 +308,7 @@ pub async fn history(
 #[utoipa::path(get, path = "/v1/identifiers:statistics", tag = "identifiers", params(StatisticsQuery),
     responses((status = 200, description = "One row for each group", body = Page<StatisticsRow>)))]
 pub async fn statistics(
-    State(state): State<AppState>,
+    Service(service): Service<Arc<IdentifierService>>,
     Query(query): Query<StatisticsQuery>,
 ) -> Result<Fresh<Json<Page<StatisticsRow>>>, ApiError> {
     let group_by: Vec<String> = query
@@ -313,9 +323,8 @@ pub async fn statistics(
     if group_by.len() > 4 {
         return Err(ApiError::parameter("group_by", "expected at most 4 dimensions"));
     }
-    let service = state.services().identifiers()?.clone();
-    let freshness = service.freshness();
-    let items = scan(move || service.statistics(&group_by, query.filter.as_deref())).await?;
+    let freshness = service.registry().freshness();
+    let items = scan(move || Ok(service.statistics(&group_by, query.filter.as_deref())?)).await?;
     let total = Some(items.len() as u64);
     Ok(Fresh(freshness, Json(Page { items, next_page_token: None, total })))
 }

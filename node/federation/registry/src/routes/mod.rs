@@ -2,6 +2,7 @@
 
 mod dictionary;
 pub mod identifiers;
+mod problems;
 mod register_many;
 mod resolve;
 mod status;

@@ -1,5 +1,6 @@
 //! `/v1/identifiers:register`: registers many identifiers in one signed command.
 
+use crate::identifiers::IdentifierService;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
@@ -9,7 +10,6 @@ use node_api::problem::{ApiError, FieldError};
 use node_http::extract::Json;
 use node_http::fresh::Fresh;
 use node_http::idempotency::{Answer, key_of};
-use node_http::ports::IdentifierPort;
 use node_http::state::AppState;
 use std::sync::Arc;
 
@@ -28,18 +28,25 @@ pub async fn register_many(
     if !(1..=REGISTRATIONS_MAX).contains(&body.cpis.len()) {
         return Err(ApiError::field(FieldError::new("cpis", format!("expected 1 to {REGISTRATIONS_MAX} identifiers"))));
     }
-    state.services().room()?;
-    let service = Arc::clone(state.services().identifiers()?);
+    state.check_free_space()?;
+    let service = Arc::clone(state.service::<Arc<IdentifierService>>()?);
     let scope = "register-many";
     let whole = serde_json::to_value(&body).expect("texts have only plain fields");
     let perform = || perform(Arc::clone(&service), body.cpis);
     let response = state.repeats().once(key_of(&headers)?, scope, &whole, perform).await?;
     let status = StatusCode::from_u16(response.status).expect("a status of ours");
-    Ok(Fresh(service.freshness(), (status, Json(response.body)).into_response()).into_response())
+    Ok(Fresh(service.registry().freshness(), (status, Json(response.body)).into_response()).into_response())
 }
 
-async fn perform(service: Arc<dyn IdentifierPort>, cpis: Vec<String>) -> Result<Answer, ApiError> {
-    let responses = service.register_many(&cpis).await?;
+async fn perform(service: Arc<IdentifierService>, cpis: Vec<String>) -> Result<Answer, ApiError> {
+    let checks: Vec<_> = cpis.iter().map(|text| service.check_registration(text)).collect();
+    let allowed = cpis.into_iter().zip(&checks).filter(|(_, check)| check.is_ok());
+    let allowed: Vec<String> = allowed.map(|(text, _)| text).collect();
+
+    let mut registered = service.register_many(&allowed).await?.into_iter();
+    let mut next = || registered.next().expect("one result for each identifier").map_err(ApiError::from);
+    let responses: Vec<_> = checks.into_iter().map(|check| check.and_then(|()| next())).collect();
+
     let waits = responses.iter().any(|response| response.as_ref().is_ok_and(|written| !written.committed));
     let results = responses.into_iter().map(|response| match response {
         Ok(written) => RegisterResult { identifier: Some(written.view), code: None, detail: None },

@@ -1,17 +1,20 @@
 //! `/v1/identifiers:resolve` (the hot path), and the codec routes `:decode` and `:encode`.
 
-use super::identifiers::{instant, key, scan};
+use super::identifiers::{instant, key, reach, scan};
 use crate::chips::{ChipResolver, as_chip};
+use crate::dictionary::DictionaryService;
+use crate::identifiers::{IdentifierService, Search};
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
+use cpi::ids::StableKey;
 use node_api::chips::ResolvedChip;
 use node_api::codec::{Decoded, Encoded};
+use node_api::identifiers::ResolvedView;
 use node_api::identifiers::requests::{BatchResult, DecodeRequest, ResolveAnswer, ResolveItem, ResolveRequest};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
-use node_http::extract::{Json, json_response};
-use node_http::fresh::{Fresh, reach};
-use node_http::ports::{IdentifierPort, Search, Selector};
+use node_http::extract::{Json, Service, json_response};
+use node_http::fresh::Fresh;
 use node_http::state::AppState;
 use node_telemetry::metrics::Source;
 use serde::Serialize;
@@ -19,6 +22,31 @@ use std::sync::Arc;
 use std::time::Instant;
 
 const BATCH_MAX: usize = 1000;
+
+/// Selects the identifier to resolve.
+enum Selector {
+    Key(StableKey),
+    /// The stable key is derived from the text.
+    Text(String),
+}
+
+impl Selector {
+    fn resolve(&self, service: &IdentifierService, at_ms: Option<u64>) -> Result<ResolvedView, ApiError> {
+        Ok(match self {
+            Self::Key(key) => service.resolve(*key, at_ms)?,
+            Self::Text(text) => service.resolve_text(text, at_ms)?,
+        })
+    }
+
+    /// Like [`Self::resolve`], encoded as JSON.
+    fn resolve_json(&self, service: &IdentifierService, at_ms: Option<u64>) -> Result<Vec<u8>, ApiError> {
+        let (key, asked) = match self {
+            Self::Key(key) => (*key, None),
+            Self::Text(text) => service.parse_asked(text)?,
+        };
+        Ok(service.resolve_to_json(key, asked, at_ms)?)
+    }
+}
 
 fn selector(cpi: Option<String>, text: Option<&str>) -> Result<Selector, ApiError> {
     match (cpi, text) {
@@ -50,9 +78,9 @@ pub async fn resolve(
         return Err(ApiError::field(FieldError::new("cpi", message)));
     }
     let at = instant("at", request.at.as_deref())?;
-    reach(request.consistency, &state).await?;
-    let service = state.services().identifiers()?;
-    let freshness = service.freshness();
+    let service = state.service::<Arc<IdentifierService>>()?;
+    reach(request.consistency, service).await?;
+    let freshness = service.registry().freshness();
     // Owners know only the present.
     let chips = state.extension::<Arc<dyn ChipResolver>>().filter(|_| at.is_none());
     let mut source = Source { source: "local" };
@@ -69,7 +97,7 @@ pub async fn resolve(
         Json(resolve_page(service.clone(), search, page, at).await?).into_response()
     } else {
         let selector = selector(request.cpi, request.key.as_deref())?;
-        match (service.resolve_json(&selector, at), &selector, chips) {
+        match (selector.resolve_json(service, at), &selector, chips) {
             (Err(error), Selector::Text(text), Some(chips)) if error.code == Code::NotFound => {
                 let Some(chip) = as_chip(text) else { return Err(error) };
                 source = Source { source: "owner" };
@@ -101,7 +129,7 @@ fn path_filter(path: &str) -> Result<String, ApiError> {
 }
 
 async fn resolve_batch(
-    service: Arc<dyn IdentifierPort>,
+    service: Arc<IdentifierService>,
     batch: Vec<ResolveItem>,
     at: Option<u64>,
 ) -> Result<Vec<BatchResult>, ApiError> {
@@ -111,7 +139,7 @@ async fn resolve_batch(
     }
     scan(move || {
         let one =
-            |item: ResolveItem| match selector(item.cpi, item.key.as_deref()).and_then(|s| service.resolve(&s, at)) {
+            |item: ResolveItem| match selector(item.cpi, item.key.as_deref()).and_then(|s| s.resolve(&service, at)) {
                 Ok(resolved) => BatchResult { resolved: Some(resolved), code: None, detail: None },
                 Err(error) => BatchResult { resolved: None, code: Some(error.code.text()), detail: Some(error.detail) },
             };
@@ -161,7 +189,7 @@ async fn with_chips(
 }
 
 async fn resolve_page(
-    service: Arc<dyn IdentifierPort>,
+    service: Arc<IdentifierService>,
     search: Search,
     page: PageRequest,
     at: Option<u64>,
@@ -170,7 +198,7 @@ async fn resolve_page(
         let found = service.search(&search, &page)?;
         let mut items = Vec::with_capacity(found.items.len());
         for view in found.items {
-            match service.resolve(&Selector::Key(key(&view.key)?), at) {
+            match Selector::Key(key(&view.key)?).resolve(&service, at) {
                 Ok(then) if at.is_some() && then.identifier.state == "retired" => {}
                 Ok(found) => items.push(found),
                 Err(error) if at.is_some() && error.code == Code::NotFound => {}
@@ -186,10 +214,10 @@ async fn resolve_page(
 #[utoipa::path(post, path = "/v1/identifiers:decode", tag = "identifiers", request_body = DecodeRequest,
     responses((status = 200, description = "The fields and what they mean", body = Decoded)))]
 pub async fn decode(
-    State(state): State<AppState>,
+    dictionary: Result<Service<DictionaryService>, ApiError>,
     Json(request): Json<DecodeRequest>,
 ) -> Result<Json<Decoded>, ApiError> {
-    Ok(Json(Decoded::of(&request.cpi, &state.services().current_dictionary())?))
+    Ok(Json(Decoded::of(&request.cpi, &dictionary?.0.current())?))
 }
 
 /// Encodes named fields as a canonical identifier. Accepts the `fields` of a `:decode` response, or the whole response.
@@ -197,8 +225,8 @@ pub async fn decode(
     request_body(content = ref("#/components/schemas/CpiFields")),
     responses((status = 200, description = "The text", body = Encoded)))]
 pub async fn encode(
-    State(state): State<AppState>,
+    dictionary: Result<Service<DictionaryService>, ApiError>,
     Json(request): Json<serde_json::Value>,
 ) -> Result<Json<Encoded>, ApiError> {
-    Ok(Json(Encoded::of(request, &state.services().current_dictionary())?))
+    Ok(Json(Encoded::of(request, &dictionary?.0.current())?))
 }

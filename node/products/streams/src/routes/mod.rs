@@ -15,6 +15,8 @@ use node_api::problem::{ApiError, Code};
 use node_http::audited;
 use node_http::caller::Caller;
 use node_http::state::AppState;
+use node_tasks::service::TaskService;
+use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 
 /// The routes of this feature.
@@ -51,7 +53,7 @@ async fn enter(
         let error = ApiError::new(Code::Denied, "a ticket cannot be used to enter a run");
         return Err(error.hint("Use a token at the task's origin."));
     }
-    let project = state.services().tasks()?.get(id).await?.project.clone();
+    let project = state.service::<Arc<TaskService>>()?.get(id)?.project;
     audited::note_project(&project);
     let revoked = node_http::authenticate::require_exec(state, caller, project)?;
     let stream = streams.enter(id, rank, target, caller.user()).await.map_err(|error| {

@@ -1,22 +1,22 @@
 //! `/v1/pools/{pool}/exec`: whether a pool's runs can be entered.
 
 use crate::Provider;
-use axum::extract::State;
 use node_api::problem::{ApiError, Code};
 use node_api::streams::PoolExec;
 use node_http::extract::{Json, Path, Service};
-use node_http::state::AppState;
+use node_supply::pools::PoolService;
+use std::sync::Arc;
 
 /// Returns whether the runs of one of this region's pools can be entered.
 #[utoipa::path(get, path = "/v1/pools/{pool}/exec", tag = "pools",
     params(("pool" = String, Path, description = "The pool's name")),
     responses((status = 200, description = "The setting", body = PoolExec)))]
 pub(super) async fn get_exec(
-    State(state): State<AppState>,
+    Service(pools): Service<Arc<PoolService>>,
     Service(provider): Service<Provider>,
     Path(pool): Path<String>,
 ) -> Result<Json<PoolExec>, ApiError> {
-    state.services().pools()?.inventory(&pool).await?;
+    pools.inventory(&pool).await?;
     let mut setting = PoolExec::default();
     setting.allowed = provider.allows(&pool);
     Ok(Json(setting))
@@ -27,12 +27,12 @@ pub(super) async fn get_exec(
     params(("pool" = String, Path, description = "The pool's name")),
     responses((status = 200, description = "Stored", body = PoolExec)))]
 pub(super) async fn set_exec(
-    State(state): State<AppState>,
+    pools: Result<Service<Arc<PoolService>>, ApiError>,
     Path(pool): Path<String>,
     provider: Result<Service<Provider>, ApiError>,
     Json(setting): Json<PoolExec>,
 ) -> Result<Json<PoolExec>, ApiError> {
-    state.services().pools()?.inventory(&pool).await?;
+    pools?.0.inventory(&pool).await?;
     node_http::audited::note("allowed", setting.allowed);
     let stored = provider?.0.set_allowed(&pool, setting.allowed).await;
     stored.map_err(|error| ApiError::new(Code::Internal, format!("failed to store the setting: {error}")))?;

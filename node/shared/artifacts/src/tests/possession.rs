@@ -1,9 +1,8 @@
 //! A stored artifact is reused, served and reported only to members that have its content.
 
 use super::*;
-use crate::port::Artifacts;
+use crate::Artifacts;
 use crate::protocol::Check;
-use node_http::ports::ArtifactPort as _;
 
 const THIRD: MemberId = MemberId(3);
 const LARGE: usize = 5 << 20;
@@ -154,9 +153,9 @@ async fn a_corrupt_artifact_is_reported_as_absent_until_it_is_uploaded_again() {
     std::fs::remove_file(here.path(&digest)).unwrap();
     std::fs::write(here.path(&digest), file).unwrap();
     here.lay_out(run_of(HERE), &[digest]).unwrap_err();
-    let port = Artifacts { store: here.clone(), object_bytes_max: MAX, total_bytes_max: MAX };
-    assert_eq!(port.size(&digest), None);
-    port.put(Box::pin(futures::stream::iter([Ok(content(300_000))])), Some(digest)).await.unwrap();
-    assert_eq!(port.size(&digest), Some(300_000));
+    let service = Artifacts { store: here.clone(), object_bytes_max: MAX, total_bytes_max: MAX };
+    assert_eq!(service.size(&digest), None);
+    service.put(Box::pin(futures::stream::iter([Ok(content(300_000))])), Some(digest)).await.unwrap();
+    assert_eq!(service.size(&digest), Some(300_000));
     assert_eq!(read(&here, &digest).await, content(300_000));
 }

@@ -12,6 +12,8 @@ use node_api::tasks::regions::{check_regions, known_regions, named_regions};
 use node_api::tasks::{DocumentError, DocumentText, DocumentView, DocumentWithDigests, Validation};
 use node_http::extract::{Json, Path, Service};
 use node_http::state::AppState;
+use node_membership::service::MemberService;
+use node_registry::dictionary::DictionaryService;
 use std::sync::Arc;
 
 const NO_DIGEST: &str =
@@ -72,7 +74,7 @@ impl DocumentBody {
             }
             ApiError::from(error)
         })?;
-        let (mut spec, dictionary) = (parsed.document, state.services().current_dictionary());
+        let (mut spec, dictionary) = (parsed.document, state.service::<DictionaryService>()?.current());
         spec.omit_defaults();
         resolve_chips(&mut spec, &dictionary);
         let as_written = |error: FieldError| FieldError { field: parsed.places.locate(&error.field).0, ..error };
@@ -92,7 +94,7 @@ impl DocumentBody {
 }
 
 fn check_named_regions(state: &AppState, spec: &TaskDocument) -> Result<(), Vec<FieldError>> {
-    match &state.services().members {
+    match state.extension::<Arc<MemberService>>() {
         Some(members) if !named_regions(spec).all(|region| members.has_region(region)) => {
             check_regions(spec, &known_regions(members.list()))
         }
@@ -166,7 +168,7 @@ pub async fn validate(
             let (errors, document): (Vec<DocumentError>, _) = match ParsedTask::parse(text.as_bytes(), Format::Yaml) {
                 Ok(ParsedTask { document: mut spec, places, .. }) => {
                     spec.omit_defaults();
-                    resolve_chips(&mut spec, &state.services().current_dictionary());
+                    resolve_chips(&mut spec, &(service.parts.dictionary)());
                     let errors = field_errors(&state, service, &spec).into_iter();
                     (errors.map(|error| DocumentError::located(error, &places)).collect(), Some(spec))
                 }

@@ -47,7 +47,7 @@ macro_rules! filters {
             pub(crate) async fn filters(self, app: &AppState, caller: &Caller) -> Result<(TaskQuery, Search), ApiError> {
                 let Self { state, principal, project, name, region, q, submitted_after, submitted_before, array, .. } = self;
                 let array = match array {
-                    Some(text) => Some(app.services().tasks()?.resolve(&text, caller.rights(), project.as_deref()).await?),
+                    Some(text) => Some(app.service::<Arc<TaskService>>()?.resolve_visible(&text, caller.rights(), project.as_deref()).await?),
                     None => None,
                 };
                 let viewer = (!caller.rights().everywhere(Permission::View)).then(|| caller.rights().clone());
@@ -105,10 +105,7 @@ pub async fn list(
     }
     let (query, search) = query.filters(&state, &caller).await?;
     let query = TaskQuery { limit, page_token, ..query };
-    let page = match search == Search::default() {
-        true => state.services().tasks()?.list(query).await?,
-        false => service?.0.read_blocking(move |service| service.search(&query, &search)).await?,
-    };
+    let page = service?.0.read_blocking(move |service| service.search(&query, &search)).await?;
     Ok(Json(Page { items: page.tasks, next_page_token: page.next_page_token, total: page.total }))
 }
 

@@ -3,6 +3,9 @@
 //! Each run has its own log, so a position consists of the run's fence and a byte offset. If another run takes over, a
 //! following reader is notified and receives the new log from the start.
 
+#[cfg(test)]
+mod tests;
+
 use super::events::is_ended;
 use super::tasks::task_id;
 use crate::service::TaskService;
@@ -13,9 +16,8 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use cpi::ids::TaskId;
 use node_api::problem::ApiError;
-use node_api::tasks::{LogEvent, LogPiece, LogSizes};
+use node_api::tasks::{LogEvent, LogPiece, LogSizes, RunView};
 use node_http::extract::{Json, Path, Query, Service};
-use node_http::ports::TaskPort;
 use node_http::state::AppState;
 use node_http::stream::{EventSink, ReaderGone, stream, wants_stream};
 use serde::Deserialize;
@@ -73,14 +75,21 @@ enum LogStreamEvent {
     },
 }
 
+/// The logs of a task's runs. Tests replace it with a script.
+trait LogSource: Clone + Send + Sync + 'static {
+    /// Reads a piece of the log of run number `run`, or of the current run.
+    fn read(&self, run: Option<u32>, offset: u64) -> impl Future<Output = Result<LogPiece, ApiError>> + Send;
+    fn ended_runs(&self) -> Vec<RunView>;
+    fn is_task_ended(&self) -> bool;
+}
+
 /// Which log of a task is read.
 #[derive(Clone)]
 struct Log {
+    service: Arc<TaskService>,
     task: TaskId,
-    /// If set, read only this run's log.
-    run: Option<u32>,
-    /// If set, read only this rank's log. The released port cannot do that.
-    rank: Option<(u32, Arc<TaskService>)>,
+    /// If set, read only this rank's log.
+    rank: Option<u32>,
     stream: LogStream,
     /// The most bytes of one read.
     bytes_max: u64,
@@ -88,17 +97,25 @@ struct Log {
     as_written: bool,
 }
 
-impl Log {
-    async fn read(&self, tasks: &Arc<dyn TaskPort>, offset: u64) -> Result<LogPiece, ApiError> {
-        let Self { task, run, stream, bytes_max, as_written, .. } = *self;
-        if let Some((rank, service)) = &self.rank {
-            let log = service.open_rank_log(task, run, Some(*rank)).await?;
+impl LogSource for Log {
+    async fn read(&self, run: Option<u32>, offset: u64) -> Result<LogPiece, ApiError> {
+        let Self { task, rank, stream, bytes_max, as_written, .. } = *self;
+        if rank.is_some() {
+            let log = self.service.open_rank_log(task, run, rank).await?;
             Ok(log.piece(stream, offset, bytes_max as usize).await?)
         } else if as_written {
-            tasks.logs_as_written(task, run, stream, offset, bytes_max as usize).await
+            Ok(self.service.logs_as_written(task, run, stream, offset, bytes_max as usize).await?)
         } else {
-            tasks.logs(task, run, stream, offset, bytes_max as usize).await
+            Ok(self.service.logs(task, run, stream, offset, bytes_max as usize).await?)
         }
+    }
+
+    fn ended_runs(&self) -> Vec<RunView> {
+        self.service.get(self.task).map(|task| task.ended_runs).unwrap_or_default()
+    }
+
+    fn is_task_ended(&self) -> bool {
+        self.service.get(self.task).is_ok_and(|task| is_ended(&task.state))
     }
 }
 
@@ -161,43 +178,55 @@ impl Place {
         (String = "application/octet-stream"), (LogStreamEvent = "text/event-stream")))))]
 pub async fn logs(
     State(state): State<AppState>,
+    Service(service): Service<Arc<TaskService>>,
     Path(id): Path<String>,
     headers: HeaderMap,
     Query(query): Query<LogQuery>,
 ) -> Result<Response, ApiError> {
     let task = task_id(&id)?;
     let which = query.stream.as_deref().map_or(Ok(LogStream::Stdout), stream_of)?;
-    let tasks = state.services().tasks()?.clone();
-    let status = tasks.get(task).await?;
+    let status = service.get(task)?;
     let (is_over, follows) = (is_ended(&status.state), query.follow || wants_stream(&headers));
     // A read that starts during a run must keep its place when the run ends.
     let as_written = follows || (!is_over && query.run.is_none_or(|run| run >= status.runs));
-    let rank = match state.extension::<Arc<TaskService>>() {
-        Some(service) => service.log_rank(task, query.rank)?.map(|rank| (rank, Arc::clone(service))),
-        None => None,
-    };
-    let log = Log { task, run: query.run, rank, stream: which, bytes_max: EVENT_BYTES, as_written };
+    let rank = service.log_rank(task, query.rank)?;
+    let log = Log { service, task, rank, stream: which, bytes_max: EVENT_BYTES, as_written };
     if follows {
         if query.limit.is_some() {
             return Err(ApiError::parameter("limit", "a followed log has no limit: leave it out"));
         }
         let place = Place::of(&headers, query.offset)?;
-        // Reject a nonexistent or lost log before the stream starts.
-        if (log.run.is_some() || log.rank.is_some() || is_over)
-            && let Err(error) = log.read(&tasks, place.offset).await
-            && !is_transient(&error)
-        {
-            return Err(error);
-        }
-        return stream(&state, move |sink| async move {
-            let _ = follow_log(tasks, log, place, &sink).await;
-        });
+        let must_exist = query.run.is_some() || rank.is_some() || is_over;
+        return follow(&state, log, query.run, place, must_exist).await;
     }
+
     let limit = query.limit.unwrap_or(u64::MAX);
-    let log = Log { bytes_max: limit.clamp(1, DOWNLOAD_BYTES), ..log };
-    let first = log.read(&tasks, query.offset).await?;
+    download(Log { bytes_max: limit.clamp(1, DOWNLOAD_BYTES), ..log }, query.run, query.offset, limit).await
+}
+
+/// Streams a log as events. With `must_exist`, a nonexistent or lost log is rejected before the stream starts.
+async fn follow(
+    state: &AppState,
+    log: impl LogSource,
+    run: Option<u32>,
+    place: Place,
+    must_exist: bool,
+) -> Result<Response, ApiError> {
+    if must_exist
+        && let Err(error) = log.read(run, place.offset).await
+        && !is_transient(&error)
+    {
+        return Err(error);
+    }
+    stream(state, move |sink| async move {
+        let _ = follow_log(log, run, place, &sink).await;
+    })
+}
+
+/// Returns at most `limit` bytes of a log as the body.
+async fn download(log: impl LogSource, run: Option<u32>, offset: u64, limit: u64) -> Result<Response, ApiError> {
+    let first = log.read(run, offset).await?;
     let pieces = futures::stream::unfold(Some((Ok(first), limit)), move |next: Option<(io::Result<LogPiece>, u64)>| {
-        let tasks = Arc::clone(&tasks);
         let log = log.clone();
         async move {
             let (mut piece, left) = match next? {
@@ -207,8 +236,7 @@ pub async fn logs(
             };
             piece.bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
             let left = left - piece.bytes.len() as u64;
-            let following =
-                if piece.end || left == 0 { None } else { Some((read_on(&tasks, log, &piece).await, left)) };
+            let following = if piece.end || left == 0 { None } else { Some((read_on(&log, run, &piece).await, left)) };
             Some((Ok(piece.bytes), following))
         }
     });
@@ -254,9 +282,9 @@ pub async fn log_sizes(
 }
 
 /// Reads the piece that follows `piece` in the same run.
-async fn read_on(tasks: &Arc<dyn TaskPort>, log: Log, piece: &LogPiece) -> io::Result<LogPiece> {
+async fn read_on(log: &impl LogSource, run: Option<u32>, piece: &LogPiece) -> io::Result<LogPiece> {
     let place = Place { fence: piece.fence.clone(), offset: piece.offset + piece.bytes.len() as u64 };
-    let next = log.read(tasks, place.offset).await.map_err(|error| io::Error::other(error.detail))?;
+    let next = log.read(run, place.offset).await.map_err(|error| io::Error::other(error.detail))?;
     if place.is_superseded_by(&next) {
         Err(io::Error::other("another run took over while the log was read"))
     } else {
@@ -269,20 +297,24 @@ pub(super) fn is_transient(error: &ApiError) -> bool {
     error.code.is_retryable() || error.reason.is_some_and(|reason| reason.is_retryable())
 }
 
-async fn follow_log(tasks: Arc<dyn TaskPort>, log: Log, mut place: Place, sink: &EventSink) -> Result<(), ReaderGone> {
+async fn follow_log(
+    log: impl LogSource,
+    only_run: Option<u32>,
+    mut place: Place,
+    sink: &EventSink,
+) -> Result<(), ReaderGone> {
     let mut pause = LOG_PAUSE.0;
     loop {
-        match log.read(&tasks, place.offset).await {
+        match log.read(only_run, place.offset).await {
             Ok(piece) if place.is_superseded_by(&piece) => {
                 // Discard the piece: it comes from the new run's log at the old run's offset. The rest of the old
                 // run's log comes first, and the logs of any runs between them.
-                let runs = tasks.get(log.task).await.map(|task| task.ended_runs).unwrap_or_default();
+                let runs = log.ended_runs();
                 let first = runs.iter().position(|run| Some(&run.fence) == place.fence.as_ref()).unwrap_or(runs.len());
                 let next = runs.iter().position(|run| Some(&run.fence) == piece.fence.as_ref()).unwrap_or(runs.len());
                 for run in runs.get(first..next).unwrap_or_default() {
                     place.enter(Some(run.fence.clone()), run.region.clone(), sink).await?;
-                    let ended = Log { run: Some(run.run), ..log.clone() };
-                    while let Ok(piece) = ended.read(&tasks, place.offset).await
+                    while let Ok(piece) = log.read(Some(run.run), place.offset).await
                         && !piece.bytes.is_empty()
                     {
                         place.send(&piece, sink).await?;
@@ -307,8 +339,8 @@ async fn follow_log(tasks: Arc<dyn TaskPort>, log: Log, mut place: Place, sink: 
             }
             Err(error) if is_transient(&error) => {}
             // The log is lost. A client that reconnects receives the error.
-            Err(_) if log.run.is_some() => return Ok(()),
-            Err(_) if tasks.get(log.task).await.is_ok_and(|task| is_ended(&task.state)) => return Ok(()),
+            Err(_) if only_run.is_some() => return Ok(()),
+            Err(_) if log.is_task_ended() => return Ok(()),
             Err(_) => {}
         }
         tokio::select! {

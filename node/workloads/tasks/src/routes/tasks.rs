@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
-use node_api::access::{Owner, Permission};
+use node_api::access::{Owner, Permission, Rights};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::places::{DatumPlacesView, PlacesView};
@@ -109,6 +109,7 @@ pub async fn submit(
     let shown = query.up_to.as_deref().map(str::parse::<ShownTotals>).transpose();
     let shown = shown.map_err(|error| ApiError::parameter("up_to", error.to_string()))?;
     let owner = owner?;
+    let Service(service) = service?;
     if !spec.job.task_inputs.is_empty() {
         creator.caller.require(Permission::Outputs, Some(owner.project))?;
     }
@@ -116,14 +117,12 @@ pub async fn submit(
         (Some(_), _) if plan.is_some() => return Err(ApiError::parameter("resume", "cannot be combined with a plan")),
         (Some(task), selector) => {
             creator.caller.require(Permission::Outputs, Some(owner.project))?;
-            service.clone()?.0.resume(owner.project, task, selector, &mut spec).await?;
+            service.resume(owner.project, task, selector, &mut spec).await?;
         }
         (None, Some(_)) => return Err(ApiError::parameter("checkpoint", "needs `resume`")),
         (None, None) => {}
     }
-    if let Ok(Service(service)) = &service {
-        service.resolve_names(owner.project, &mut spec).await?;
-    }
+    service.resolve_names(owner.project, &mut spec).await?;
     let has_environment = spec.job.environment.is_some();
     let mut warnings = warnings_of(&spec);
     if let (Some(notify), Some(notifier)) = (&spec.job.notify, state.extension::<TaskNotifier>()) {
@@ -135,19 +134,14 @@ pub async fn submit(
     }
     check_inputs(&state, &creator.caller, &spec).await?;
     let began = std::time::Instant::now();
-    let Submitted { mut task, created } = match service {
-        Ok(Service(service)) => {
-            let new = NewTask { idempotency_key: key, plan, shown, ..NewTask::of_user(&owner, spec, slot) };
-            service.submit_task(new).await?
-        }
-        Err(_) => state.services().tasks()?.submit_document(&owner, key, spec, plan).await?,
-    };
+    let new = NewTask { idempotency_key: key, plan, shown, ..NewTask::of_user(&owner, spec, slot) };
+    let Submitted { mut task, created } = service.submit_task(new).await?;
     if created && let Some(observer) = state.extension::<Arc<dyn crate::observer::SubmitObserver>>() {
         let traceparent = headers.get("traceparent").and_then(|value| value.to_str().ok());
         observer.submitted(task_id(&task.id)?, began.elapsed(), traceparent);
     }
-    if created && let Some((commit, tasks)) = git_commit.zip(state.extension::<Arc<TaskService>>()) {
-        tasks.read_model().records().put_git_commit(task_id(&task.id)?, &commit);
+    if created && let Some(commit) = git_commit {
+        service.read_model().records().put_git_commit(task_id(&task.id)?, &commit);
     }
     if headers.get(TICKET_HEADER).is_some_and(|value| value == "true")
         && let Some(tickets) = state.extension::<Arc<Tickets>>()
@@ -158,9 +152,8 @@ pub async fn submit(
     let location = HeaderValue::from_str(&format!("/v1/tasks/{}", task.id));
     let mut response = if created {
         let id = task_id(&task.id)?;
-        let service = state.extension::<Arc<TaskService>>();
-        let build = service.as_ref().and_then(|service| service.running_build(id));
-        if has_environment && let Some(service) = service {
+        let build = service.running_build(id);
+        if has_environment {
             warnings.extend(service.environment_warnings(&owner, id));
         }
         let environment_build = build.map(|build| build.to_string());
@@ -218,43 +211,47 @@ pub async fn plan(
     let owner = creator.owner(&state, Permission::Submit);
     let _slot = admit(&service, &owner).await?;
     let (mut spec, owner, mut hidden) = (body.parse(&state)?, owner?, Vec::new());
-    if let Ok(Service(service)) = &service {
-        service.resolve_names(owner.project, &mut spec).await?;
-    }
+    let Service(service) = service?;
+    service.resolve_names(owner.project, &mut spec).await?;
     for InputArtifact { digest, .. } in named_inputs(&spec) {
         if !may_read(&state, &creator.caller, &digest).await? {
             hidden.push(digest);
         }
     }
-    if service.is_err() && hidden.is_empty() {
-        let plan = state.services().tasks()?.plan_document(&owner.to_string(), spec).await?;
-        return Ok(Json(PricedPlanView::new(plan, None)));
-    }
-    Ok(Json(service?.0.plan_in(owner, spec, &hidden).await?))
+    Ok(Json(service.plan_in(owner, spec, &hidden).await?))
 }
 
 /// Returns a task.
 #[utoipa::path(get, path = "/v1/tasks/{id}", tag = "tasks", params(("id" = String, Path, description = "The task's id")),
     responses((status = 200, description = "The task", body = TaskView)))]
-pub async fn get(State(state): State<AppState>, Path(id): Path<String>) -> Result<Json<TaskView>, ApiError> {
+pub async fn get(
+    Service(service): Service<Arc<TaskService>>,
+    Path(id): Path<String>,
+) -> Result<Json<TaskView>, ApiError> {
     let id = task_id(&id)?;
-    Ok(Json(state.services().tasks()?.get(id).await?))
+    Ok(Json(service.with_current_reason(id, service.get(id)?).await))
 }
 
 /// Explains a task's placement, listing each region that was asked and its response.
 #[utoipa::path(get, path = "/v1/tasks/{id}/explain", tag = "tasks", params(("id" = String, Path, description = "The task's id")),
     responses((status = 200, description = "The explanation", body = ExplainView)))]
-pub async fn explain(State(state): State<AppState>, Path(id): Path<String>) -> Result<Json<ExplainView>, ApiError> {
+pub async fn explain(
+    Service(service): Service<Arc<TaskService>>,
+    Path(id): Path<String>,
+) -> Result<Json<ExplainView>, ApiError> {
     let id = task_id(&id)?;
-    Ok(Json(state.services().tasks()?.explain(id).await?))
+    Ok(Json(service.explain(id).await?))
 }
 
 /// Returns a residency record signed by this region: which regions had the task, in which countries, and when.
 #[utoipa::path(get, path = "/v1/tasks/{id}/places", tag = "tasks", params(("id" = String, Path, description = "The task's id")),
     responses((status = 200, description = "The signed residency record", body = PlacesView)))]
-pub async fn places(State(state): State<AppState>, Path(id): Path<String>) -> Result<Json<PlacesView>, ApiError> {
+pub async fn places(
+    Service(service): Service<Arc<TaskService>>,
+    Path(id): Path<String>,
+) -> Result<Json<PlacesView>, ApiError> {
     let id = task_id(&id)?;
-    Ok(Json(state.services().tasks()?.places(id).await?))
+    Ok(Json(service.places(id)?))
 }
 
 /// Lists the signed residency records of the visible tasks at this node that had the artifact as an input, output or log.
@@ -262,8 +259,7 @@ pub async fn places(State(state): State<AppState>, Path(id): Path<String>) -> Re
     params(("digest" = String, Path, description = "`sha256:` and 64 hexadecimal digits"), PageQuery),
     responses((status = 200, description = "A page", body = DatumPlacesView)))]
 pub async fn datum_places(
-    State(state): State<AppState>,
-    service: Result<Service<Arc<TaskService>>, ApiError>,
+    Service(service): Service<Arc<TaskService>>,
     caller: Caller,
     Path(digest): Path<String>,
     Query(query): Query<PageQuery>,
@@ -273,10 +269,8 @@ pub async fn datum_places(
     let before = request.after_text()?.map(|id| id.parse::<TaskId>()).transpose();
     let before =
         before.map_err(|_| ApiError::new(Code::InvalidPageToken, "`page_token` was not issued by this list"))?;
-    let mut page = match caller.rights().everywhere(Permission::View) {
-        true => state.services().tasks()?.datum_places(digest, before, request.limit).await?,
-        false => service?.0.visible_places(digest, before, request.limit, caller.rights().clone()).await?,
-    };
+    let viewer = if caller.rights().everywhere(Permission::View) { Rights::all() } else { caller.rights().clone() };
+    let mut page = service.visible_places(digest, before, request.limit, viewer).await?;
     page.next_page_token = page.next_page_token.map(|id| request.token(id.as_bytes()));
     Ok(Json(page))
 }
@@ -295,7 +289,7 @@ pub async fn cancel(
     if let (Some(ticket), Some(tickets)) = (caller.ticket(), state.extension::<Arc<Tickets>>()) {
         return Ok(Json(tickets.cancel(caller.user(), ticket).await?));
     }
-    Ok(Json(state.services().tasks()?.cancel(caller.user(), id).await?))
+    Ok(Json(state.service::<Arc<TaskService>>()?.cancel(caller.user(), id).await?))
 }
 
 /// Issues a ticket with which the caller reaches this task at its custodians. Only the task's origin does so.
@@ -328,16 +322,15 @@ pub struct ArtifactsQuery {
     params(("id" = String, Path, description = "The task's id"), ArtifactsQuery),
     responses((status = 200, description = "The outputs", body = Page<ArtifactView>)))]
 pub async fn artifacts(
-    State(state): State<AppState>,
-    service: Result<Service<Arc<TaskService>>, ApiError>,
+    Service(service): Service<Arc<TaskService>>,
     Path(id): Path<String>,
     Query(query): Query<ArtifactsQuery>,
 ) -> Result<Json<Page<ArtifactView>>, ApiError> {
     let id = task_id(&id)?;
-    let mut task = state.services().tasks()?.get(id).await?;
+    let mut task = service.get(id)?;
     if task.array.is_some() {
-        task.artifacts = service?.0.array_artifacts(id, query.wait).await?;
-    } else if let Ok(Service(service)) = service {
+        task.artifacts = service.array_artifacts(id, query.wait).await?;
+    } else {
         let is_old = matches!(service.check_retention(id), Err(TaskError::Expired { .. }));
         let store = &service.parts.store;
         for output in &mut task.artifacts {
@@ -346,7 +339,7 @@ pub async fn artifacts(
         }
     }
     if query.wait {
-        state.services().tasks()?.await_results(id).await?;
+        service.await_results(id).await?;
     }
     let total = Some(task.artifacts.len() as u64);
     Ok(Json(Page { items: task.artifacts, next_page_token: None, total }))

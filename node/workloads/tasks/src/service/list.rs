@@ -33,11 +33,6 @@ impl TaskService {
     ///
     /// # Errors
     /// [`TaskError::PageToken`], [`TaskError::State`].
-    pub fn list(&self, query: &TaskQuery) -> Result<TaskPage, TaskError> {
-        self.search(query, &Search::default())
-    }
-
-    /// Like [`Self::list`], with more filters.
     pub(crate) fn search(&self, query: &TaskQuery, search: &Search) -> Result<TaskPage, TaskError> {
         let limit = query.limit.unwrap_or(50).clamp(1, 1000) as usize;
         let token = query.page_token.as_deref().map(str::parse::<TaskId>).transpose();

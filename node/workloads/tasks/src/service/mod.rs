@@ -8,7 +8,6 @@ pub mod arrivals;
 pub mod audit;
 mod carbon;
 mod classification;
-mod compat;
 pub mod data;
 pub mod datasets;
 pub(crate) mod deferred;
@@ -22,6 +21,7 @@ mod ids;
 pub(crate) mod inputs;
 pub(crate) mod list;
 pub(crate) mod logs;
+mod lookup;
 pub(crate) mod names;
 mod notify;
 mod outage;
@@ -29,6 +29,7 @@ pub(crate) mod outputs;
 pub mod places;
 mod planning;
 pub mod plans;
+mod problems;
 mod purchase;
 mod raise;
 mod recent_plans;
@@ -42,6 +43,7 @@ mod resume;
 pub mod retention;
 mod retry;
 mod stall;
+mod start;
 pub mod storage;
 mod submit;
 mod templates;
@@ -138,6 +140,8 @@ pub struct TaskService {
     build_waiters_lock: tokio::sync::RwLock<()>,
     build_started: tokio::sync::Notify,
     resolvers: std::sync::RwLock<Vec<Arc<dyn resolve::Resolver>>>,
+    /// Each event is rendered once for all subscribers.
+    event_views: broadcast::Sender<EventView>,
     /// Tasks that the notifier has yet to follow.
     subscribed: std::sync::Mutex<std::collections::BTreeSet<TaskId>>,
 }
@@ -160,6 +164,7 @@ impl TaskService {
             build_waiters_lock: tokio::sync::RwLock::default(),
             build_started: tokio::sync::Notify::new(),
             resolvers: Default::default(),
+            event_views: broadcast::Sender::new(start::EVENTS_LAG_MAX),
             subscribed: Default::default(),
         }
     }
@@ -292,7 +297,7 @@ impl TaskService {
     }
 
     /// Renders an event for the API.
-    pub fn show_event(&self, index: u64, event: &TaskEvent) -> EventView {
+    fn show_event(&self, index: u64, event: &TaskEvent) -> EventView {
         event_view(Some(index), event, &self.parts.members)
     }
 

@@ -1,15 +1,14 @@
-//! The permissions of the previous release's routes, which it published as a constant. Add nothing here.
+//! The permissions of existing routes must not change, because users' roles and tokens rely on them.
 
-use super::Need::{self, *};
-use axum::http::Method;
 use node_api::access::Permission::*;
+use node_http::authorize::Need::{self, *};
 
 macro_rules! rows {
     ($($need:expr => $($method:ident $($path:literal)+)+;)+) => { &[$($($((stringify!($method), $path, $need),)+)+)+] };
 }
 
-/// Method, path template and need of the routes that predate release 0.3.0. The OpenAPI document has all routes.
-pub const ROUTES: &[(&str, &str, Need)] = rows! {
+/// Method, path template and need of the oldest routes.
+const ROUTES: &[(&str, &str, Need)] = rows! {
     Open => GET "/livez" "/readyz" "/metrics" "/version" "/v1/openapi.json" "/v1/login-methods" "/v1/sso/login"
         "/v1/sso/callback" POST "/v1/callbacks/{adapter}" "/v1/sessions" "/v1/sessions:redeem" "/v1/sso/device"
         "/v1/sso/device:poll";
@@ -98,7 +97,10 @@ pub const ROUTES: &[(&str, &str, Need)] = rows! {
         PATCH "/v1/users/{user}" "/v1/roles/{role}" PUT "/v1/groups/{group}/members/{user}";
 };
 
-/// Looks a route up in [`ROUTES`]. `HEAD` needs what `GET` needs, unless it is listed itself.
-pub fn need_of(method: &Method, template: &str) -> Option<Need> {
-    super::for_method(method, |method| ROUTES.iter().find(|row| method == row.0 && template == row.1).map(|row| row.2))
+#[test]
+fn routes_keep_their_permissions() {
+    let api = serde_json::to_value(crate::app::features::routes().into_openapi()).expect("JSON");
+    for (method, path, need) in ROUTES {
+        assert_eq!(api["paths"][path][method.to_lowercase()]["x-need"], serde_json::json!(need), "{method} {path}");
+    }
 }

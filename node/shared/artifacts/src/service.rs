@@ -1,14 +1,12 @@
-//! Implements `ArtifactPort` for the routes: enforces upload limits and maps errors to API problems.
+//! The artifact store as the routes use it: enforces upload limits and maps errors to API problems.
 
 use crate::{ArtifactStore, PutError};
-use async_trait::async_trait;
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use futures::stream::BoxStream;
 use node_api::problem::{ApiError, Code};
 use node_api::storage::FULL_STORE_ADVICE;
-use node_http::ports::ArtifactPort;
 use node_storage::encrypted::content::Content;
 
 /// The artifact store with its upload limits.
@@ -21,9 +19,9 @@ pub struct Artifacts {
     pub total_bytes_max: u64,
 }
 
-#[async_trait]
-impl ArtifactPort for Artifacts {
-    async fn put(
+impl Artifacts {
+    /// Stores a stream and returns its digest and length. Fails if `expected` is given and does not match.
+    pub async fn put(
         &self,
         content: BoxStream<'static, std::io::Result<Bytes>>,
         expected: Option<ContentDigest>,
@@ -43,12 +41,14 @@ impl ArtifactPort for Artifacts {
         Ok((stored.digest, stored.size_bytes))
     }
 
-    fn size(&self, digest: &ContentDigest) -> Option<u64> {
+    /// The length of an artifact, if it is stored locally.
+    pub fn size(&self, digest: &ContentDigest) -> Option<u64> {
         // Report a corrupt artifact as absent, so that clients upload it again.
         self.store.size(digest).filter(|_| self.store.is_intact(digest))
     }
 
-    async fn open(&self, digest: &ContentDigest) -> Result<Option<Content>, ApiError> {
+    /// Opens an artifact, if it is stored locally.
+    pub async fn open(&self, digest: &ContentDigest) -> Result<Option<Content>, ApiError> {
         let failed = |error: std::io::Error| {
             self.store.note_failure(digest, &error);
             crate::reads::problem(&digest.to_string(), &crate::reads::classify(&error))

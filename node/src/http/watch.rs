@@ -8,19 +8,26 @@
 //!
 //! `registry` and `members` report state, not history: a reconnecting client first receives the current value.
 
-use crate::caller::Caller;
-use crate::extract::Query;
-use crate::ports::TaskPort;
-use crate::state::AppState;
-use crate::stream::{EventSink, ReaderGone, resume_after, stream};
+#[cfg(test)]
+mod tests;
+
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use consensus_core::operation::OperationRecord;
+use cpi::ids::TaskId;
 use node_api::access::Permission;
 use node_api::operations::OperationView;
 use node_api::problem::ApiError;
 use node_api::tasks::EventView;
+use node_http::caller::Caller;
+use node_http::extract::Query;
+use node_http::state::AppState;
+use node_http::stream::{EventSink, ReaderGone, resume_after, stream};
+use node_membership::service::MemberService;
+use node_registry::interface::Registry;
+use node_supply::operations::service::OperationService;
+use node_tasks::service::TaskService;
 use serde::Deserialize;
 use serde_json::json;
 use std::sync::Arc;
@@ -36,6 +43,33 @@ const BATCH: usize = 500;
 const MEMBERS_EVERY: Duration = Duration::from_secs(1);
 /// Minimum interval between `registry` events.
 const REGISTRY_EVERY: Duration = Duration::from_millis(200);
+
+/// The events of all tasks. Tests replace it with a script.
+trait TaskFeed: Send + Sync {
+    /// At most `limit` events after `index`, oldest first. Fails with `Gone` if some are no longer kept.
+    fn after(&self, index: u64, limit: usize) -> Result<Vec<EventView>, ApiError>;
+    fn newest_index(&self) -> u64;
+    fn news(&self) -> Receiver<EventView>;
+    fn project_of(&self, task: TaskId) -> Option<String>;
+}
+
+impl TaskFeed for TaskService {
+    fn after(&self, index: u64, limit: usize) -> Result<Vec<EventView>, ApiError> {
+        Ok(self.events_from(index, limit)?)
+    }
+
+    fn newest_index(&self) -> u64 {
+        self.last_index()
+    }
+
+    fn news(&self) -> Receiver<EventView> {
+        self.subscribe_events()
+    }
+
+    fn project_of(&self, task: TaskId) -> Option<String> {
+        self.get(task).ok().map(|task| task.project)
+    }
+}
 
 /// What to watch.
 #[derive(Debug, Clone, Default, Deserialize, IntoParams)]
@@ -74,27 +108,34 @@ pub async fn watch(
     }
     let has = |topic: &str| topics.iter().any(|one| one == topic);
     let after = resume_after(&headers, query.from)?;
-    let tasks = if has("tasks") { Some(state.services().tasks()?.clone()) } else { None };
-    let after = match (&tasks, after) {
-        // Reject an expired index before the stream starts.
-        (Some(tasks), Some(after)) => tasks.events_from(after, 1).await.map(|_| after)?,
-        // Take the index now, so that no event after the response is missed.
-        (Some(tasks), None) => tasks.last_index(),
-        (None, _) => 0,
-    };
-    // Subscribe before responding, for the same reason.
-    let operations = if has("operations") { Some(state.services().operations()?.subscribe()) } else { None };
-    let (registry, members) = (has("registry"), has("members"));
-    let shared = state.clone();
+    let tasks = has("tasks").then(|| state.service::<Arc<TaskService>>().cloned()).transpose()?;
+    let registry = has("registry").then(|| state.service::<Arc<dyn Registry>>().cloned()).transpose()?;
+    let members = has("members").then(|| state.service::<Arc<MemberService>>().cloned()).transpose()?;
+    let operations = has("operations").then(|| state.service::<Arc<OperationService>>()).transpose()?;
+
+    // Take the index and subscribe now, so that no event after the response is missed.
+    let after = tasks.as_deref().map_or(Ok(0), |tasks| start_index(tasks, after))?;
+    let operations = operations.map(|operations| operations.subscribe());
+
     stream(&state, move |sink| async move {
         let one = async {
             match tasks {
-                Some(tasks) => watch_tasks(tasks, after, &caller, &sink).await,
+                Some(tasks) => watch_tasks(tasks.as_ref(), after, &caller, &sink).await,
                 None => std::future::pending().await,
             }
         };
-        let two = async { if registry { watch_registry(&shared, &sink).await } else { std::future::pending().await } };
-        let three = async { if members { watch_members(&shared, &sink).await } else { std::future::pending().await } };
+        let two = async {
+            match registry {
+                Some(registry) => watch_registry(registry.as_ref(), &sink).await,
+                None => std::future::pending().await,
+            }
+        };
+        let three = async {
+            match members {
+                Some(members) => watch_members(&members, &sink).await,
+                None => std::future::pending().await,
+            }
+        };
         let four = async {
             match operations {
                 Some(operations) => watch_operations(operations, &caller, &sink).await,
@@ -111,23 +152,26 @@ pub async fn watch(
     })
 }
 
-async fn watch_tasks(
-    tasks: Arc<dyn TaskPort>,
-    after: u64,
-    caller: &Caller,
-    sink: &EventSink,
-) -> Result<(), ReaderGone> {
-    let mut news = tasks.subscribe();
-    let Some(mut last) = catch_up(&tasks, after, caller, sink).await? else { return Ok(()) };
+/// The index after which a stream starts. Fails if the requested one has expired.
+fn start_index(tasks: &impl TaskFeed, requested: Option<u64>) -> Result<u64, ApiError> {
+    match requested {
+        Some(after) => tasks.after(after, 1).map(|_| after),
+        None => Ok(tasks.newest_index()),
+    }
+}
+
+async fn watch_tasks(tasks: &impl TaskFeed, after: u64, caller: &Caller, sink: &EventSink) -> Result<(), ReaderGone> {
+    let mut news = tasks.news();
+    let Some(mut last) = catch_up(tasks, after, caller, sink).await? else { return Ok(()) };
     loop {
         match news.recv().await {
             Ok(event) if event.index.is_none_or(|index| index <= last) => {}
             Ok(event) if event.index == Some(last + 1) => {
                 last += 1;
-                send_visible(&tasks, last, &event, caller, sink).await?;
+                send_visible(tasks, last, &event, caller, sink).await?;
             }
             // The broadcast skipped events; read them from storage.
-            Ok(_) | Err(RecvError::Lagged(_)) => match catch_up(&tasks, last, caller, sink).await? {
+            Ok(_) | Err(RecvError::Lagged(_)) => match catch_up(tasks, last, caller, sink).await? {
                 Some(newest) => last = newest,
                 None => return Ok(()),
             },
@@ -138,13 +182,13 @@ async fn watch_tasks(
 
 /// Sends all events after `after` and returns the last index. If some have expired, sends `gone` and returns `None`.
 async fn catch_up(
-    tasks: &Arc<dyn TaskPort>,
+    tasks: &impl TaskFeed,
     mut after: u64,
     caller: &Caller,
     sink: &EventSink,
 ) -> Result<Option<u64>, ReaderGone> {
     loop {
-        let batch = match tasks.events_from(after, BATCH).await {
+        let batch = match tasks.after(after, BATCH) {
             Ok(batch) => batch,
             Err(error) => {
                 sink.send(None, "gone", &json!({ "after": after, "detail": error.detail })).await?;
@@ -164,7 +208,7 @@ async fn catch_up(
 
 /// Sends a task's event if the caller may view the task.
 async fn send_visible(
-    tasks: &Arc<dyn TaskPort>,
+    tasks: &impl TaskFeed,
     index: u64,
     event: &EventView,
     caller: &Caller,
@@ -174,7 +218,7 @@ async fn send_visible(
         // Skipping events never waits, so let other requests run.
         tokio::task::coop::consume_budget().await;
         let Ok(id) = event.task.parse() else { return Ok(()) };
-        if !tasks.get(id).await.is_ok_and(|task| caller.may(Permission::View, &task.project)) {
+        if !tasks.project_of(id).is_some_and(|project| caller.may(Permission::View, &project)) {
             return Ok(());
         }
     }
@@ -201,8 +245,7 @@ async fn watch_operations(
     }
 }
 
-async fn watch_registry(state: &AppState, sink: &EventSink) -> Result<(), ReaderGone> {
-    let Ok(registry) = state.services().registry() else { return std::future::pending().await };
+async fn watch_registry(registry: &dyn Registry, sink: &EventSink) -> Result<(), ReaderGone> {
     let mut applied = registry.watch_applied();
     loop {
         let index = *applied.borrow_and_update();
@@ -214,8 +257,7 @@ async fn watch_registry(state: &AppState, sink: &EventSink) -> Result<(), Reader
     }
 }
 
-async fn watch_members(state: &AppState, sink: &EventSink) -> Result<(), ReaderGone> {
-    let Ok(members) = state.services().members() else { return std::future::pending().await };
+async fn watch_members(members: &MemberService, sink: &EventSink) -> Result<(), ReaderGone> {
     let mut known = String::new();
     loop {
         let list = members.list();
@@ -232,5 +274,5 @@ async fn watch_members(state: &AppState, sink: &EventSink) -> Result<(), ReaderG
 
 /// The route of the event stream.
 pub fn router() -> OpenApiRouter<AppState> {
-    crate::routes![watch => Region(Catalog)]
+    node_http::routes![watch => Region(Catalog)]
 }
