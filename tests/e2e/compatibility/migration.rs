@@ -1,5 +1,7 @@
 //! One node migrates its data folder of the last release, although it is killed meanwhile.
 
+mod upgrade;
+
 use super::Release;
 use consensus_store::Format;
 use e2e::ports::Port;
@@ -134,25 +136,6 @@ fn a_node_that_is_killed_while_it_migrates_serves_its_tasks_afterwards() {
             println!("seed {seed}: a kill after {delay:?} left {:?}", node.format());
             delay = delay.mul_f64(rng.random_range(1.5..2.5));
         }
-
-        node.assert_serves_its_tasks();
-    }
-}
-
-/// `make upgrade-test` selects these by the module's name.
-mod upgrade {
-    use super::ReleasedNode;
-    use crate::compatibility::upgrade::old_program;
-
-    #[test]
-    #[ignore = "needs the last release's program: run `make upgrade-test`"]
-    fn the_last_release_refuses_a_migrated_folder() {
-        let mut node = ReleasedNode::unpack();
-        node.assert_serves_its_tasks();
-
-        node.start(old_program().as_ref());
-        node.wait_for_log("format-6-needs-causeway-0.6");
-        assert!(!node.process.as_mut().unwrap().wait().unwrap().success());
 
         node.assert_serves_its_tasks();
     }
