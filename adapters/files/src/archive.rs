@@ -31,7 +31,7 @@ pub use header_limit::{HeaderLimit, Limited};
 pub(crate) use headers::{header, relative_link};
 pub use merge::Merge;
 #[cfg(target_os = "linux")]
-pub use pack::{Packed, Skipped, pack, pack_to_file};
+pub use pack::{Packed, Skipped, pack};
 #[cfg(target_os = "linux")]
 pub(crate) use pack::{Packer, to_file};
 pub use unpack::unpack_stream;

@@ -70,7 +70,7 @@ impl LocalConfig {
     }
 }
 
-/// Further settings of the `local` backend. Start from `default()`, because fields may be added.
+/// Further settings of the `local` backend.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocalOptions {

@@ -344,7 +344,7 @@ impl Placement {
             region_of: Box::new(move |member| regions.region(member)),
             pending_limit: Box::new(move |pool| limits.pending_limit(pool)),
         };
-        let (_, input_bytes_max) = RunExecutor::spawn_adjustable(executor, Some(run_services.custodians()), lookups);
+        let (_, input_bytes_max) = RunExecutor::spawn(executor, Some(run_services.custodians()), lookups);
         let pools = Arc::new(PoolService::new(*me, negotiation.clone(), members.clone()).with_plugins(&plugins));
         let (gate, received) = digests::gate(parts.federation, members.clone());
         let digest_parts = DigestParts {

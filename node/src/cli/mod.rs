@@ -17,7 +17,6 @@ mod tests;
 pub(crate) use daemon::announced;
 
 use clap::{Parser, Subcommand};
-use node_cli::drain::WithDeadline;
 use node_cli::program::{self, UserVerb};
 use node_cli::{adapter, config, dict, doctor, id, member, region, resource, vault};
 use node_cli::{block_on, version};
@@ -62,7 +61,7 @@ enum Command {
     Id(id::IdCommand),
     /// The data dictionary and its releases.
     #[command(subcommand)]
-    Dict(dict::DictVerb),
+    Dict(dict::DictCommand),
     /// Members of the federation: invite, approve, list, test, suspend, expel, leave.
     #[command(subcommand)]
     Member(MemberCommand),
@@ -74,7 +73,7 @@ enum Command {
     Pool(PoolCommand),
     /// Plain machines that join a pool: invite, join, run, list, change, drain, remove.
     #[command(subcommand)]
-    Worker(WithDeadline<node_cli::worker::WorkerVerb>),
+    Worker(node_cli::worker::WorkerCommand),
     /// The health of machines, disks and chips: list, check, exclude, return, shutdown.
     Host(node_cli::host::HostArgs),
     /// Suppliers without a node: apply, upload documents, approve, suspend, set margins, record payouts.
@@ -100,7 +99,7 @@ enum Command {
     Scheduling(node_cli::scheduling::SchedulingCommand),
     /// This region as a whole: cordon, uncordon, drain.
     #[command(subcommand)]
-    Region(WithDeadline<region::RegionCommand>),
+    Region(region::RegionCommand),
     /// Adapters, the backends behind the pools: plugins, their versions, logs, tests and rules.
     #[command(subcommand)]
     Adapter(adapter::AdapterCommand),
@@ -179,7 +178,7 @@ enum Command {
 #[derive(Debug, Subcommand)]
 enum PoolCommand {
     #[command(flatten)]
-    Other(Box<WithDeadline<node_cli::spot::PoolVerb>>),
+    Other(Box<node_cli::pool::PoolCommand>),
     /// Shows or sets whether users may enter a pool's runs with exec, ssh and port-forward.
     Exec(node_cli::enter::pool::PoolExecArgs),
 }
@@ -188,7 +187,7 @@ enum PoolCommand {
 #[derive(Debug, Subcommand)]
 enum MemberCommand {
     #[command(flatten)]
-    Remote(member::MemberVerb),
+    Remote(member::MemberCommand),
     /// Joins a federation with an invitation token. Run it on the new region's machine before starting its node.
     Join(daemon::JoinArgs),
 }
@@ -228,12 +227,12 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Completion(arguments) => completion::run(&arguments),
         Command::Man(arguments) => man::run(&arguments),
         Command::Id(command) => block_on(id::run(command, context)),
-        Command::Dict(command) => block_on(command.run(context)),
-        Command::Member(MemberCommand::Remote(command)) => block_on(command.run(context)),
+        Command::Dict(command) => block_on(dict::run(command, context)),
+        Command::Member(MemberCommand::Remote(command)) => block_on(member::run(command, context)),
         Command::Proposal(command) => block_on(node_cli::proposal::run(command, context)),
-        Command::Pool(PoolCommand::Other(command)) => block_on(command.run(context)),
+        Command::Pool(PoolCommand::Other(command)) => block_on(node_cli::pool::run(*command, context)),
         Command::Pool(PoolCommand::Exec(arguments)) => block_on(node_cli::enter::pool::run(arguments, context)),
-        Command::Worker(command) => command.run(context),
+        Command::Worker(command) => node_cli::worker::run(command, context),
         Command::Host(arguments) => block_on(node_cli::host::run(arguments, context)),
         Command::Credit(command) => block_on(node_cli::credit::run(command, context)),
         Command::Partner(command) => block_on(node_cli::billing::sponsor::run(command, context)),
@@ -244,7 +243,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Mail(command) => block_on(node_cli::mail::run(command, context)),
         Command::Webhook(command) => block_on(node_cli::webhook::run(command, context)),
         Command::Scheduling(command) => block_on(node_cli::scheduling::run(command, context)),
-        Command::Region(command) => block_on(command.run(context)),
+        Command::Region(command) => block_on(region::run(command, context)),
         Command::Adapter(command) => block_on(adapter::run(command, context)),
         Command::Resource(command) => block_on(resource::run(command, context)),
         Command::Alert(command) => block_on(node_cli::alert::run(command, context)),

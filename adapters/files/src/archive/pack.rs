@@ -62,17 +62,7 @@ pub fn pack(root: &Path, folder: &str, out: impl Write, limits: Limits) -> Resul
     packer.finish()
 }
 
-/// Like [`pack`], into a new `file` of mode 0600. Also returns the archive's digest and length. Removes the file on
-/// failure.
-pub fn pack_to_file(
-    root: &Path,
-    folder: &str,
-    file: &Path,
-    limits: Limits,
-) -> Result<(Packed, ContentDigest, u64), ArchiveError> {
-    to_file(file, |out| pack(root, folder, out, limits))
-}
-
+/// Packs into a new `file` of mode 0600. Also returns the archive's digest and length. Removes the file on failure.
 pub(crate) fn to_file(
     path: &Path,
     write: impl FnOnce(&mut dyn Write) -> Result<Packed, ArchiveError>,

@@ -251,18 +251,7 @@ impl GangProgress {
 }
 
 /// Makes checkpoint `sequence` at `source` from the archives of the ranks that have one, in ascending order. Blocking.
-///
-/// # Errors
-/// `disk_full`.
-pub fn combine(
-    parts: Vec<(usize, CheckpointFound)>,
-    sequence: u64,
-    source: PathBuf,
-) -> Result<CheckpointFound, AdapterError> {
-    combine_saves(parts, &Writers::default(), sequence, source).map_err(CombineError::into_adapter_error)
-}
-
-/// Like [`combine`], and records the [`GangProgress::writers`] for the run that restores it.
+/// Records the [`GangProgress::writers`] for the run that restores it.
 pub fn combine_saves(
     parts: Vec<(usize, CheckpointFound)>,
     writers: &Writers,

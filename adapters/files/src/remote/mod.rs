@@ -46,7 +46,7 @@ const UPLOAD_RETRY_FOR: Duration = Duration::from_secs(15 * 60);
 const SLOW_BYTES_PER_SECOND: u64 = 4 << 20;
 const SLOW_FILES_PER_SECOND: u64 = 10;
 
-/// News of one output from [`upload_each`].
+/// News of one output from [`upload_of_rank`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadEvent {
     pub(crate) index: usize,
@@ -137,21 +137,11 @@ pub fn upload(
     settings: &Settings,
     progress: &mut dyn FnMut(&str),
 ) -> Result<(), Reason> {
-    upload_each(root, uploads, settings, progress, &|_| ())
+    upload_of_rank(root, uploads, None, settings, progress, &|_| ())
 }
 
 /// Like [`upload`], and reports each output as it ends, so that the caller knows which arrived even if this is killed.
-pub fn upload_each(
-    root: &Path,
-    uploads: &[Upload],
-    settings: &Settings,
-    progress: &mut dyn FnMut(&str),
-    report: &dyn Fn(UploadEvent),
-) -> Result<(), Reason> {
-    upload_of_rank(root, uploads, None, settings, progress, report)
-}
-
-/// Like [`upload_each`]. A rank other than the first sends only what it has written, and replaces no other rank's object.
+/// A rank other than the first sends only what it has written, and replaces no other rank's object.
 pub fn upload_of_rank(
     root: &Path,
     uploads: &[Upload],

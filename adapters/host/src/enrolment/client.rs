@@ -62,12 +62,8 @@ pub enum EnrolError {
 }
 
 /// Generates a key and obtains a certificate for it, as the worker `name`.
-pub async fn enrol(token: &WorkerToken, name: &str) -> Result<Enrolled, EnrolError> {
-    Ok(enrol_with_proxy(token, name).await?.0)
-}
-
-/// Like [`enrol`], and also returns the proxy's `HOST:PORT` if the connection went through it.
-pub async fn enrol_with_proxy(token: &WorkerToken, name: &str) -> Result<(Enrolled, Option<String>), EnrolError> {
+/// Also returns the proxy's `HOST:PORT` if the connection went through it.
+pub async fn enrol(token: &WorkerToken, name: &str) -> Result<(Enrolled, Option<String>), EnrolError> {
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let request = Request { secret: token.secret, name: name.to_owned(), public_key: key.public_key_raw().to_vec() };
     let address = token.address.clone();

@@ -8,7 +8,6 @@ mod client;
 pub(crate) mod server;
 mod token;
 
-pub use client::enrol_with_proxy;
 pub use client::{EnrolError, Enrolled, enrol};
 pub use server::Enrolment;
 pub use token::{InvalidToken, WorkerToken};

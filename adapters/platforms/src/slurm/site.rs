@@ -1,7 +1,6 @@
 //! The site's settings: how to get a token, which accelerators it has, and what its jobs need.
 //!
-//! They are keys of the same `config` table as those of [`SlurmConfig`], which cannot gain fields because outside
-//! programs construct it.
+//! They are keys of the same `config` table as those of [`SlurmConfig`].
 
 use super::commands::CommandSettings;
 use super::config::{DOWNLOAD, SlurmConfig};

@@ -1,7 +1,6 @@
 //! All of the CLI's subcommands: those of `node-commands`, and those that need the sandbox or the plugin host.
 
 pub mod adapter;
-pub mod drain;
 pub mod host;
 pub mod worker;
 

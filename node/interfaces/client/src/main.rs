@@ -3,7 +3,7 @@
 use adapter_files::chunks::Chunker;
 use clap::{CommandFactory as _, Parser, Subcommand};
 use node_commands::program::{self, UserVerb};
-use node_commands::{CliError, Context, Draining, Exit, Global, WithRemovals, block_on};
+use node_commands::{CliError, Context, Exit, Global, WithRemovals, block_on};
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
@@ -45,10 +45,10 @@ enum Command {
     User(UserVerb),
     /// Pools: list, describe.
     #[command(subcommand)]
-    Pool(Draining<node_commands::spot::PoolVerb>),
+    Pool(node_commands::pool::PoolCommand),
     /// Members of the federation: list, get.
     #[command(subcommand)]
-    Member(node_commands::member::MemberVerb),
+    Member(node_commands::member::MemberCommand),
     /// What the members are voting on: list, get, vote.
     #[command(subcommand)]
     Proposal(node_commands::proposal::ProposalCommand),
@@ -57,7 +57,7 @@ enum Command {
     Alert(node_commands::alert::AlertCommand),
     /// The data dictionary and its releases.
     #[command(subcommand)]
-    Dict(node_commands::dict::DictVerb),
+    Dict(node_commands::dict::DictCommand),
     /// Generates shell completions.
     Completion {
         /// The shell to generate completions for.
@@ -105,11 +105,11 @@ fn run() -> ExitCode {
     let is_plan = matches!(&command, Command::User(verb) if verb.is_plan());
     let result = match command {
         Command::User(verb) => verb.run(&context),
-        Command::Pool(command) => block_on(command.run(&context)),
-        Command::Member(command) => block_on(command.run(&context)),
+        Command::Pool(command) => block_on(node_commands::pool::run(command, &context)),
+        Command::Member(command) => block_on(node_commands::member::run(command, &context)),
         Command::Proposal(command) => block_on(node_commands::proposal::run(command, &context)),
         Command::Alert(command) => block_on(node_commands::alert::run(command, &context)),
-        Command::Dict(command) => block_on(command.run(&context)),
+        Command::Dict(command) => block_on(node_commands::dict::run(command, &context)),
         Command::Completion { shell } => {
             let mut text = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "causeway", &mut text);

@@ -66,13 +66,6 @@ pub enum DictCommand {
     },
     /// Publishes a release that adds this program's built-in chips to the federation's dictionary, if it lacks any.
     Upgrade,
-}
-
-/// The `dict` subcommands, with those that the released [`DictCommand`] cannot gain.
-#[derive(Debug, Subcommand)]
-pub enum DictVerb {
-    #[command(flatten)]
-    Other(DictCommand),
     /// Lists the values that one release changed.
     Changes {
         /// The release's number.
@@ -89,27 +82,6 @@ pub enum DictVerb {
     /// Proposes that new identifiers may no longer use a code. Existing ones still resolve.
     #[command(after_help = "Example:\n  causeway dict expire chips MTS4000 --on 2028-01-01 --successor MTS5000")]
     Expire(change::ExpireArgs),
-}
-
-impl DictVerb {
-    /// Runs the subcommand.
-    pub async fn run(self, context: &Context) -> Result<Exit, CliError> {
-        match self {
-            Self::Other(command) => run(command, context).await,
-            Self::Changes { release, list } => {
-                let path = format!("/v1/dictionary/releases/{release}/changes");
-                let page = context.client()?.list(&path, list.query(), list.all).await?;
-                context.output.list(&page, change::CHANGES, "subject")?;
-                Ok(Exit::Ok)
-            }
-            Self::Add(entry) => {
-                let (edit, options) = entry.into_edit();
-                change::submit(edit, options, context).await
-            }
-            Self::Change(arguments) => change::change(arguments, context).await,
-            Self::Expire(arguments) => change::expire(arguments, context).await,
-        }
-    }
 }
 
 /// Fetches the node's active release.
@@ -207,6 +179,17 @@ pub async fn run(command: DictCommand, context: &Context) -> Result<Exit, CliErr
                 None => output.say(format!("release {} already has every built-in chip", active.release())),
             }
         }
+        DictCommand::Changes { release, list } => {
+            let path = format!("/v1/dictionary/releases/{release}/changes");
+            let page = context.client()?.list(&path, list.query(), list.all).await?;
+            output.list(&page, change::CHANGES, "subject")?;
+        }
+        DictCommand::Add(entry) => {
+            let (edit, options) = entry.into_edit();
+            return change::submit(edit, options, context).await;
+        }
+        DictCommand::Change(arguments) => return change::change(arguments, context).await,
+        DictCommand::Expire(arguments) => return change::expire(arguments, context).await,
     }
     Ok(Exit::Ok)
 }

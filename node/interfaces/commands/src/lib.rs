@@ -94,7 +94,6 @@ pub mod worker;
 pub mod workspace;
 
 pub use client::{Client, Extra, StreamEvent, encode};
-pub use drain::Draining;
 pub use exit::{CliError, Exit};
 pub use find::{Target, Wanted, find};
 pub use machines::keys::parse_ssh_keys;

@@ -130,7 +130,7 @@ pub enum MemberCommand {
     },
     /// Shows the federation's policy or, with options, votes to change it. If the policy requires several votes, each
     /// voting member runs this on its own node.
-    #[command(after_help = "Example:\n  causeway member policy --admission-approvals majority")]
+    #[command(after_help = policy::EXAMPLES)]
     Policy {
         /// Votes required to admit, expel, suspend or resume a member or to change the policy: 1 to 64, or `majority`
         /// of the counted members. An invitation counts as the inviter's approval.
@@ -142,6 +142,8 @@ pub enum MemberCommand {
         /// Standby learners, 0 to 8. All other members are followers, which pull committed entries.
         #[arg(long, value_name = "N")]
         learners: Option<u32>,
+        #[command(flatten)]
+        rules: policy::RuleArgs,
     },
     /// Votes to suspend a member: its region gets no new work and may not write.
     Suspend {
@@ -182,25 +184,8 @@ pub enum MemberCommand {
         #[arg(short, long)]
         yes: bool,
     },
-}
-
-/// The `member` subcommands, with those that the released [`MemberCommand`] cannot gain.
-#[derive(Debug, Subcommand)]
-pub enum MemberVerb {
-    #[command(flatten)]
-    Other(policy::WithRules),
     /// Tests the network: whether members can dial this node, and the round trip, loss and rate of each path to them.
     Test(paths::TestArgs),
-}
-
-impl MemberVerb {
-    /// Runs the subcommand.
-    pub async fn run(self, context: &Context) -> Result<Exit, CliError> {
-        match self {
-            Self::Other(command) => command.run(context).await,
-            Self::Test(arguments) => paths::run(arguments, context).await,
-        }
-    }
 }
 
 fn approvals(text: &str) -> Result<u32, &'static str> {
@@ -256,10 +241,11 @@ pub async fn run(command: MemberCommand, context: &Context) -> Result<Exit, CliE
             act(context, &client, &member, "location", &LocationRequest { city, country }).await?;
         }
         MemberCommand::Approve { region, request } => approve(context, &client, &region, request.as_deref()).await?,
-        MemberCommand::Policy { admission_approvals, voters, learners } => {
+        MemberCommand::Policy { admission_approvals, voters, learners, rules } => {
             let change = policy::policy_change(admission_approvals, voters, learners);
-            policy::run(context, &client, &change, None).await?;
+            policy::run(context, &client, &change, rules.change()).await?;
         }
+        MemberCommand::Test(arguments) => return paths::run(arguments, context).await,
         MemberCommand::Enterprises { member, enterprises } => {
             act(context, &client, &member, "enterprises", &EnterprisesRequest { enterprises }).await?;
         }

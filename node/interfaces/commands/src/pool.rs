@@ -1,6 +1,7 @@
 //! `pool`: lists the federation's pools, cordons, drains and prices this region's pools, and evicts guests from them.
 
 use crate::client::{EmptyBody, encode};
+use crate::drain::DrainArgs;
 use crate::exit::{CliError, Exit};
 use crate::machines::drain::DrainedMachines;
 use crate::output::{Column, Format, Kind, column, wide};
@@ -8,7 +9,6 @@ use crate::pool_collection::{self, CollectionCommand};
 use crate::pool_definition::{self, DefinitionCommand};
 use crate::{Context, ListArgs, confirm};
 use clap::Subcommand;
-use node_api::hosts::DrainRequest;
 use node_api::pools::{Eviction, GuestView, InventoryView, PoolSignal, PoolView};
 use node_api::prices::PricedPool;
 use serde::Serialize;
@@ -122,6 +122,8 @@ pub enum PoolCommand {
     Drain {
         /// The pool.
         pool: String,
+        #[command(flatten)]
+        drain: DrainArgs,
     },
     /// Lists the runs of other regions' tasks in this region's pools.
     Guests {
@@ -151,14 +153,29 @@ pub enum PoolCommand {
     Definition(DefinitionCommand),
     #[command(flatten)]
     Collection(CollectionCommand),
+    /// Shows a pool's hourly prices and carbon intensity with their forecast, or adds to them from a file.
+    #[command(after_help = "The file is CSV with the column time, and any of carbon, core_price, memory_price and \
+        chip_price.\n\nExample:\n  causeway pool series h800 tomorrow.csv")]
+    Series {
+        /// The pool.
+        pool: String,
+        /// Past or future values, or - for standard input.
+        file: Option<String>,
+        /// Remove the series.
+        #[arg(long, conflicts_with = "file")]
+        clear: bool,
+    },
+    /// Shows or sets how a pool of workers provisions machines when tasks wait, and releases them when idle.
+    #[command(after_help = "Example:\n  causeway pool elastic gpus --from cloud/h800 --max 16 --idle 15m")]
+    Elastic(Box<crate::pool_elastic::ElasticArgs>),
+    /// Shows or sets how a pool rents machines: to whom, with which images, and what stopped ones cost.
+    #[command(after_help = "Examples:\n  causeway pool machines cloud\n  \
+        causeway pool machines cloud --guests yes --image ubuntu=ubuntu-24.04-cuda --default-image ubuntu")]
+    Machines(Box<crate::machines::terms::TermsArgs>),
 }
 
 /// Runs a subcommand.
 pub async fn run(command: PoolCommand, context: &Context) -> Result<Exit, CliError> {
-    run_with(command, &DrainRequest::default(), context).await
-}
-
-pub(crate) async fn run_with(command: PoolCommand, drain: &DrainRequest, context: &Context) -> Result<Exit, CliError> {
     if let PoolCommand::Definition(command) = command {
         return pool_definition::run(command, context).await;
     }
@@ -166,6 +183,9 @@ pub(crate) async fn run_with(command: PoolCommand, drain: &DrainRequest, context
     let output = &context.output;
     match command {
         PoolCommand::Definition(_) => unreachable!("handled above, because `import --template` needs no node"),
+        PoolCommand::Series { pool, file, clear } => return crate::spot::series(&pool, file, clear, context).await,
+        PoolCommand::Elastic(arguments) => return crate::pool_elastic::run(&arguments, context).await,
+        PoolCommand::Machines(arguments) => return crate::machines::terms::run(&arguments, context).await,
         PoolCommand::Collection(command) => return pool_collection::run(command, context).await,
         PoolCommand::List { own, list } => {
             let mut query = list.query();
@@ -210,8 +230,8 @@ pub(crate) async fn run_with(command: PoolCommand, drain: &DrainRequest, context
             }
             act(context, &client, &pool, "signal", &signal).await?;
         }
-        PoolCommand::Drain { pool } => {
-            act(context, &client, &pool, "drain", drain).await?;
+        PoolCommand::Drain { pool, drain } => {
+            act(context, &client, &pool, "drain", &drain.request()).await?;
             wait_until_empty(context, &client, Some(&pool)).await?;
         }
         PoolCommand::Guests { pool, origin, list } => {

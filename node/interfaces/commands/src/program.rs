@@ -45,7 +45,7 @@ pub enum UserVerb {
     Context(contexts::ContextCommand),
     /// Tasks: validate, plan, run, follow, cancel, fetch results.
     #[command(subcommand)]
-    Task(task::TaskVerb),
+    Task(task::TaskCommand),
     /// Models and other HTTP services with replicas: up, list, status, logs, scale, restart, rollback, down, key, usage.
     #[command(subcommand)]
     Service(crate::service::ServiceCommand),
@@ -111,7 +111,7 @@ pub enum UserVerb {
 impl UserVerb {
     /// Whether this is `task plan`, which has exit codes of its own.
     pub fn is_plan(&self) -> bool {
-        matches!(self, Self::Task(task::TaskVerb::Other(task::TaskCommand::Plan(_))))
+        matches!(self, Self::Task(task::TaskCommand::Plan(_)))
     }
 
     /// Runs the command.
@@ -130,7 +130,7 @@ impl UserVerb {
             Self::Portal(arguments) => block_on(crate::portal::run(arguments, context)),
             Self::Auth(command) => block_on(identity::run(command, context)),
             Self::Context(command) => contexts::run(command, context),
-            Self::Task(command) => block_on(command.run(context)),
+            Self::Task(command) => block_on(task::run(command, context)),
             Self::Service(command) => block_on(crate::service::run(command, context)),
             Self::Workspace(command) => block_on(crate::workspace::run(command, context)),
             Self::Result(command) => block_on(crate::results::run(command, context)),

@@ -1,12 +1,12 @@
 //! `region`: cordons, uncordons and drains all pools of this region.
 
 use crate::client::EmptyBody;
+use crate::drain::DrainArgs;
 use crate::exit::{CliError, Exit};
 use crate::output::Format;
 use crate::pool::{COLUMNS, by_class, wait_until_empty};
 use crate::{Client, Context};
 use clap::Subcommand;
-use node_api::hosts::DrainRequest;
 use node_api::page::Page;
 use node_api::pools::PoolView;
 
@@ -19,25 +19,20 @@ pub enum RegionCommand {
     Uncordon,
     /// Cordons the region and waits for its runs to end and its machines to be stopped; --timeout limits the wait.
     #[command(after_help = "Example, before maintenance:\n  causeway region drain --deadline 2h")]
-    Drain,
+    Drain {
+        #[command(flatten)]
+        drain: DrainArgs,
+    },
 }
 
 /// Runs a subcommand.
 pub async fn run(command: RegionCommand, context: &Context) -> Result<Exit, CliError> {
-    run_with(command, &DrainRequest::default(), context).await
-}
-
-pub(crate) async fn run_with(
-    command: RegionCommand,
-    drain: &DrainRequest,
-    context: &Context,
-) -> Result<Exit, CliError> {
     let client = context.client()?;
     match command {
         RegionCommand::Cordon => act(context, &client, "cordon", &EmptyBody {}).await?,
         RegionCommand::Uncordon => act(context, &client, "uncordon", &EmptyBody {}).await?,
-        RegionCommand::Drain => {
-            act(context, &client, "drain", drain).await?;
+        RegionCommand::Drain { drain } => {
+            act(context, &client, "drain", &drain.request()).await?;
             wait_until_empty(context, &client, None).await?;
         }
     }

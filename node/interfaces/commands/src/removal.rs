@@ -1,6 +1,6 @@
 //! `--dry-run` and `--cascade` for every verb that removes something, and `member leave`.
 //!
-//! The verbs' own types are released and cannot gain fields, so the options are added to the finished command line.
+//! The options work alike for all these verbs, so they are added to the finished command line and handled here.
 
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column, items, text_at};

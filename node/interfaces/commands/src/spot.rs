@@ -7,11 +7,9 @@ pub use series_file::points_of;
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column};
-use crate::pool::PoolCommand;
 use crate::{Client, Context, Extra, Reply, read_bytes};
-use clap::{Args, Subcommand};
+use clap::Args;
 use cpi::units::DurationText;
-use node_api::hosts::DrainRequest;
 use node_api::spot::{AddPoints, ChangeSpot, SeriesView, SpotView};
 use reqwest::Method;
 use serde_json::json;
@@ -88,41 +86,9 @@ impl SpotArgs {
     }
 }
 
-/// All `pool` subcommands.
-#[derive(Debug, Subcommand)]
-pub enum PoolVerb {
-    /// The other verbs.
-    #[command(flatten)]
-    Pool(PoolCommand),
-    /// Shows a pool's hourly prices and carbon intensity with their forecast, or adds to them from a file.
-    #[command(after_help = "The file is CSV with the column time, and any of carbon, core_price, memory_price and \
-        chip_price.\n\nExample:\n  causeway pool series h800 tomorrow.csv")]
-    Series {
-        /// The pool.
-        pool: String,
-        /// Past or future values, or - for standard input.
-        file: Option<String>,
-        /// Remove the series.
-        #[arg(long, conflicts_with = "file")]
-        clear: bool,
-    },
-    /// Shows or sets how a pool of workers provisions machines when tasks wait, and releases them when idle.
-    #[command(after_help = "Example:\n  causeway pool elastic gpus --from cloud/h800 --max 16 --idle 15m")]
-    Elastic(Box<crate::pool_elastic::ElasticArgs>),
-    /// Shows or sets how a pool rents machines: to whom, with which images, and what stopped ones cost.
-    #[command(after_help = "Examples:\n  causeway pool machines cloud\n  \
-        causeway pool machines cloud --guests yes --image ubuntu=ubuntu-24.04-cuda --default-image ubuntu")]
-    Machines(Box<crate::machines::terms::TermsArgs>),
-}
-
-pub(crate) async fn run(verb: PoolVerb, drain: &DrainRequest, context: &Context) -> Result<Exit, CliError> {
-    let (pool, file, clear) = match verb {
-        PoolVerb::Pool(command) => return crate::pool::run_with(command, drain, context).await,
-        PoolVerb::Elastic(arguments) => return crate::pool_elastic::run(&arguments, context).await,
-        PoolVerb::Machines(arguments) => return crate::machines::terms::run(&arguments, context).await,
-        PoolVerb::Series { pool, file, clear } => (pool, file, clear),
-    };
-    let (client, output, path) = (context.client()?, &context.output, format!("/v1/pools/{}/series", encode(&pool)));
+/// Runs `pool series`.
+pub(crate) async fn series(pool: &str, file: Option<String>, clear: bool, context: &Context) -> Result<Exit, CliError> {
+    let (client, output, path) = (context.client()?, &context.output, format!("/v1/pools/{}/series", encode(pool)));
     if clear {
         client.call(Method::DELETE, &path, Extra::default()).await?;
         output.say(format!("removed the series of {pool}"));

@@ -51,14 +51,14 @@ pub struct CatchUp {
 }
 
 impl CatchUp {
-    /// Fetches and merges the tasks of the members that respond. Call it before placement starts.
-    pub async fn start(records: Records, mesh: MeshHandle, key: SigningKey) -> Result<Self, Failure> {
-        Self::start_in(None, records, mesh, key).await
+    /// Fetches and merges the tasks of the members that respond. It first merges the escrow, so call it before
+    /// placement starts and before any feature has read its rows.
+    pub async fn start(None, records, mesh, key).await
     }
 
     /// Like [`Self::start`]. With the data folder, it first merges the escrow, so no feature may have read its rows.
     pub async fn start_in(
-        data_dir: Option<PathBuf>,
+        data_dir: PathBuf,
         records: Records,
         mesh: MeshHandle,
         key: SigningKey,
@@ -139,10 +139,8 @@ impl CatchUp {
 
     /// Merges the escrow if a member returns it. Version numbers are skipped in any case, because some may have been issued
     /// while no holder could be reached.
-    async fn merge_escrow(&self, data_dir: Option<PathBuf>) -> Result<(), Failure> {
-        match data_dir.filter(|_| self.awaits_escrow()) {
-            None => self.give_up_escrow()?,
-            Some(data_dir) => {
+    async fn merge_escrow(&self, data_dir: PathBuf) -> Result<(), Failure> {
+        if self.awaits_escrow() {
                 let search = self.search_at_start().await?;
                 if let Some(deposit) = search.newest {
                     let tasks = self.tasks.clone();
@@ -158,7 +156,8 @@ impl CatchUp {
                         report.tasks += merged;
                     });
                 }
-            }
+        } else {
+            self.give_up_escrow()?;
         }
 
         let records = self.tasks.records();

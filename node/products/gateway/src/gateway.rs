@@ -29,34 +29,6 @@ use tokio_util::sync::CancellationToken;
 
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 
-/// A service, and where its requests go.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Route {
-    /// Its name in the project.
-    pub name: String,
-    /// The project that owns it.
-    pub project: String,
-    /// Its name at `/openai/v1`. Without one, it is served by the listener of `gateway.listen`.
-    pub model: Option<String>,
-    /// The requests that a replica should have. It gets at most twice as many.
-    pub concurrency: u32,
-    /// If set, no replica will be started, so a request is refused at once if there is none.
-    pub is_stopped: bool,
-    /// The ready and the draining replicas.
-    pub replicas: Vec<Replica>,
-}
-
-/// A replica that has passed its probe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Replica {
-    /// Its task.
-    pub task: TaskId,
-    /// The port on which rank 0 listens.
-    pub port: u16,
-    /// If set, it gets a new request only if no other replica is usable.
-    pub draining: bool,
-}
-
 /// The open requests of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Load {
@@ -147,11 +119,6 @@ impl Gateway {
     }
 
     /// Adds or updates a service. A replica that is left out gets no new request, and its open ones continue.
-    pub fn set(&self, route: Route) {
-        self.set_route(route.into());
-    }
-
-    /// Like [`Self::set`].
     pub fn set_route(&self, route: ServiceRoute) {
         let mut services = lock(&self.0.services);
         let entry = services.entry(service_id(&route.project, &route.name));

@@ -33,7 +33,7 @@ pub mod table;
 mod traffic;
 mod usage;
 
-pub use gateway::{Gateway, Load, Replica, Route};
+pub use gateway::{Gateway, Load};
 
 use node_api::problem::{ApiError, Code};
 

@@ -1,10 +1,9 @@
 //! What the services controller gives the gateway to route by, and what it gets back.
 
-use crate::gateway::Route;
 use cpi::ids::TaskId;
 use node_api::services::ServiceSpec;
 
-/// A service, and where its requests go. The successor of [`Route`].
+/// A service, and where its requests go.
 #[derive(Debug, Clone, Default)]
 pub struct ServiceRoute {
     /// The project that owns it.
@@ -79,28 +78,4 @@ pub struct ProbeError {
     pub cause: String,
     /// The replica accepted the connection and did not respond in time, as a busy one may not.
     pub is_late: bool,
-}
-
-impl From<Route> for ServiceRoute {
-    fn from(route: Route) -> Self {
-        let replicas = route.replicas.iter().map(|replica| ReplicaRoute {
-            address: ReplicaAddress { task: replica.task, port: replica.port, authorization: None },
-            models: route.model.iter().cloned().collect(),
-            is_draining: replica.draining,
-            is_on_trial: false,
-        });
-        let replicas = replicas.collect();
-
-        let mut spec = ServiceSpec::default();
-        spec.model = route.model;
-        spec.concurrency = route.concurrency;
-        Self {
-            project: route.project,
-            name: route.name,
-            spec,
-            is_stopped: route.is_stopped,
-            replicas,
-            ..Self::default()
-        }
-    }
 }

@@ -71,8 +71,6 @@ enum SyncError {
     Unanswered(Reason),
 }
 
-type DeletionGuard = Box<dyn Fn(&str, &str) -> Result<(), ApiError> + Send + Sync>;
-
 /// The service. Clones share it.
 #[derive(Clone)]
 pub struct Volumes {
@@ -81,7 +79,6 @@ pub struct Volumes {
     turns: Arc<Turns>,
     /// Held from the check of a name or a quota until the volume that passed it is stored.
     admitting: Arc<Mutex<()>>,
-    pub(crate) deletion_guard: Arc<std::sync::OnceLock<DeletionGuard>>,
 }
 
 fn invalid(field: &str, message: impl Into<String>) -> ApiError {
@@ -114,13 +111,7 @@ impl Volumes {
         parts.mesh.serve(DELETE, Arc::clone(&hosting), |hosting, from, (id, age_ms): (TaskId, u64)| async move {
             Ok(hosting.delete_at(Some(from), id, Timestamp(now().0.saturating_sub(age_ms))).await)
         });
-        let volumes = Self {
-            parts,
-            hosting,
-            turns: Arc::new(Turns::new()),
-            admitting: Arc::default(),
-            deletion_guard: Arc::default(),
-        };
+        let volumes = Self { parts, hosting, turns: Arc::new(Turns::new()), admitting: Arc::default() };
         let (service, mut ticks) = (volumes.clone(), Ticks::delayed(MAINTAIN_EVERY, stop));
         let maintain = async move {
             let mut is_first = true;
@@ -400,11 +391,6 @@ impl Volumes {
         }
         self.sync(&key, &mut owned).await.map_err(SyncError::into_api)?;
         Ok(self.view(&key, &owned))
-    }
-
-    /// Lets `guard` refuse a user's deletion of a volume, given its project and name. Only the first call counts.
-    pub fn guard_deletions(&self, guard: impl Fn(&str, &str) -> Result<(), ApiError> + Send + Sync + 'static) {
-        let _ = self.deletion_guard.set(Box::new(guard));
     }
 
     /// Deletes a volume and its files, unless a run uses it.

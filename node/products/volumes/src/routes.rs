@@ -128,7 +128,6 @@ async fn delete(
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
     let project = creator.owner(&state, Permission::Cancel)?.project;
-    volumes.deletion_guard.get().map_or(Ok(()), |guard| guard(project, &name))?;
     removal.prepare(Kind::Volume.in_project(project, &name), query.mode()).await?;
 
     volumes.delete(project, &name).await?;

@@ -1,4 +1,4 @@
-//! The released `spec` of a workspace, as a view of some fields of its task document.
+//! The `spec` of a workspace, as a view of some fields of its task document.
 
 use cpi::task::ChipRequest;
 use node_api::workspaces::WorkspaceSpec;

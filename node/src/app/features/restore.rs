@@ -50,8 +50,7 @@ pub(super) async fn tasks(app: &mut App) -> anyhow::Result<()> {
     let dictionary: DictionaryService = app.get()?;
     TaskRecords::new(app.records.clone()).serve_copies(&app.mesh, move || dictionary.current());
     let key = app.identity.signing_key().clone();
-    let catch_up =
-        CatchUp::start_in(Some(app.config.data.dir.clone()), app.records.clone(), app.mesh.clone(), key).await;
+    let catch_up = CatchUp::start(app.config.data.dir.clone(), app.records.clone(), app.mesh.clone(), key).await;
     app.provide(catch_up.map_err(anyhow::Error::from_boxed).context("catching up after the restore")?);
     Ok(())
 }

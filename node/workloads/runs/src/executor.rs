@@ -93,14 +93,9 @@ pub struct RunExecutor {
 }
 
 impl RunExecutor {
-    /// Starts the executor as a task.
-    pub fn spawn(parts: ExecutorParts) -> tokio::task::JoinHandle<()> {
-        Self::spawn_adjustable(parts, None, ExecutorSettings::default()).0
-    }
-
-    /// Like [`Self::spawn`], and returns the value of `input_bytes_max`, which applies to each run as it is staged.
-    /// Without `custodians`, tasks with secrets or checkpoints fail.
-    pub fn spawn_adjustable(
+    /// Starts the executor as a task. Also returns the value of `input_bytes_max`, which applies to each run as it is
+    /// staged. Without `custodians`, tasks with secrets or checkpoints fail.
+    pub fn spawn(
         parts: ExecutorParts,
         custodians: Option<Custodians>,
         settings: ExecutorSettings,

@@ -90,7 +90,7 @@ impl Region {
         };
         let settings =
             ExecutorSettings { pending_limit: Box::new(|_| Some(PENDING_LIMIT)), ..ExecutorSettings::default() };
-        RunExecutor::spawn_adjustable(parts, None, settings);
+        RunExecutor::spawn(parts, None, settings);
         Self { fake, backends, store, table, commands, reports, _stop: stop.drop_guard(), dir }
     }
 

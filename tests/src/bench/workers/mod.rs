@@ -118,7 +118,7 @@ async fn enrolled(client: &Client, folder: &Path, number: u64) -> anyhow::Result
     let name = format!("w{number}");
     let invitation = client.post("/v1/workers:invite", json!({ "pool": "machines" })).await?;
     let token = WorkerToken::decode(invitation["token"].as_str().context("the invitation has no token")?)?;
-    let enrolled = enrol(&token, &name).await?;
+    let (enrolled, _) = enrol(&token, &name).await?;
     let write = |kind: &str, text: &str| {
         let path = folder.join(format!("{name}.{kind}"));
         std::fs::write(&path, text)?;

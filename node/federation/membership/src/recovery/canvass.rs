@@ -3,7 +3,7 @@
 use super::consent::{LEADER_CONTACT_MAX, Opinion, request};
 use super::draft::finish;
 use super::error::RecoveryError;
-use super::found::{RecoveredRegistry, found_with_votes, replay};
+use super::found::{RecoveredRegistry, found_new_epoch, replay};
 use crate::join::{Membership, RosterSeed};
 use crate::proposals::votes_at;
 use consensus_raft::{RecoverError, RegistryHandle};
@@ -77,10 +77,10 @@ pub async fn recover_with_members(config: &Config) -> Result<RecoveredRegistry, 
         votes.extend(opinion.votes);
     }
 
-    let mut founded = found_with_votes(config, now(), votes.clone()).await;
+    let mut founded = found_new_epoch(config, now(), votes.clone()).await;
     if missing_votes(&founded).is_some() && was_sole_voter && !silent.is_empty() {
         votes.extend(canvass.listen_for_votes(&silent).await.unwrap_or_default());
-        founded = found_with_votes(config, now(), votes).await;
+        founded = found_new_epoch(config, now(), votes).await;
     }
 
     let Some((have, need)) = missing_votes(&founded) else { return Ok(founded?) };

@@ -27,17 +27,12 @@ pub struct RecoveredRegistry {
     pub before: Option<PathBuf>,
 }
 
-/// Starts a new epoch with this node as the only Raft voter. The recovery is authorized by the node's own vote and the
-/// votes it stored while running.
+/// Starts a new epoch with this node as the only Raft voter. The recovery is authorized by the node's own vote, the
+/// votes it stored while running, and those in `collected`. It ignores votes that are invalid or on other proposals.
 ///
 /// # Errors
 /// [`RecoveryError`], usually because too few members voted. Nothing is changed in that case.
-pub async fn found_new_epoch(config: &Config, now: Timestamp) -> Result<RecoveredRegistry, RecoveryError> {
-    found_with_votes(config, now, Vec::new()).await
-}
-
-/// Like [`found_new_epoch`], with more votes. It ignores those that are invalid or on other proposals.
-pub(super) async fn found_with_votes(
+pub(super) async fn found_new_epoch(
     config: &Config,
     now: Timestamp,
     collected: Vec<Vec<u8>>,

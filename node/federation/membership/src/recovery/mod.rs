@@ -21,5 +21,5 @@ mod tests;
 
 pub use draft::{Draft, finish, is_resent, replaced, set_resent};
 pub use error::RecoveryError;
-pub use found::{RecoveredRegistry, found_new_epoch};
+pub use found::RecoveredRegistry;
 pub use restore::{Restored, restore};

@@ -5,7 +5,7 @@ use crate::Context;
 use crate::exit::{CliError, Exit};
 use crate::output::{bytes, thousandths};
 use adapter_contract::vault::replace_file;
-use adapter_host::enrolment::{EnrolError, WorkerToken, enrol_with_proxy};
+use adapter_host::enrolment::{EnrolError, WorkerToken, enrol};
 use anyhow::Context as _;
 use clap::Args;
 use node_commands::installed::ProxyEnvironment;
@@ -73,7 +73,7 @@ pub(super) fn run(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliEr
     let text = toml::to_string(&config).map_err(anyhow::Error::new)?;
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (enrolled, proxy) = runtime.block_on(enrol_with_proxy(&token, &name)).map_err(|error| {
+    let (enrolled, proxy) = runtime.block_on(enrol(&token, &name)).map_err(|error| {
         let exit = if matches!(error, EnrolError::Connection { .. }) { Exit::Unavailable } else { Exit::Denied };
         CliError::failed(exit, &error)
     })?;

@@ -11,17 +11,19 @@ pub use node_commands::worker::ManageCommand;
 use crate::exit::{CliError, Exit};
 use crate::{Context, block_on};
 use clap::{ArgGroup, Subcommand};
-use node_api::hosts::DrainRequest;
 use node_commands::worker::manage;
 use node_commands::worker::network::change;
 use node_commands::worker::readmit::readmit;
 
-/// All `worker` subcommands.
+/// The `worker` subcommands.
 #[derive(Debug, Subcommand)]
-pub enum WorkerVerb {
-    /// The other verbs.
+pub enum WorkerCommand {
     #[command(flatten)]
-    Worker(WorkerCommand),
+    Manage(ManageCommand),
+    /// Enrols this machine with a token, and starts it as a worker.
+    Join(join::JoinArgs),
+    /// Runs this machine, which has joined before, as a worker until SIGTERM or SIGINT.
+    Run(daemon::Folder),
     /// Sets with which workers a worker may share a task that has several ranks, and where they reach it.
     #[command(
         group(ArgGroup::new("network").required(true).multiple(true)),
@@ -45,37 +47,16 @@ pub enum WorkerVerb {
     },
 }
 
-/// The `worker` subcommands.
-#[derive(Debug, Subcommand)]
-pub enum WorkerCommand {
-    #[command(flatten)]
-    Manage(ManageCommand),
-    /// Enrols this machine with a token, and starts it as a worker.
-    Join(join::JoinArgs),
-    /// Runs this machine, which has joined before, as a worker until SIGTERM or SIGINT.
-    Run(daemon::Folder),
-}
-
 /// Runs a subcommand.
 pub fn run(command: WorkerCommand, context: &Context) -> Result<Exit, CliError> {
-    run_with(command, &DrainRequest::default(), context)
-}
-
-fn run_with(command: WorkerCommand, drain: &DrainRequest, context: &Context) -> Result<Exit, CliError> {
     match command {
-        WorkerCommand::Manage(command) => block_on(manage(command, drain, context)),
+        WorkerCommand::Manage(command) => block_on(manage(command, context)),
         WorkerCommand::Join(arguments) => join::run(&arguments, context),
         WorkerCommand::Run(folder) => {
             let folder = folder.path()?;
             daemon::run(&folder, daemon::lock(&folder)?)
         }
-    }
-}
-
-pub(crate) fn run_verb(verb: WorkerVerb, drain: &DrainRequest, context: &Context) -> Result<Exit, CliError> {
-    match verb {
-        WorkerVerb::Worker(command) => run_with(command, drain, context),
-        WorkerVerb::Change { worker, domain, address } => block_on(change(&worker, domain, address, context)),
-        WorkerVerb::Readmit { worker } => block_on(readmit(&worker, context)),
+        WorkerCommand::Change { worker, domain, address } => block_on(change(&worker, domain, address, context)),
+        WorkerCommand::Readmit { worker } => block_on(readmit(&worker, context)),
     }
 }

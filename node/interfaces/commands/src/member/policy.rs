@@ -1,13 +1,13 @@
 //! `member policy`: shows the federation's policy and its rules of admission, dormancy and Raft's voters, and votes to
 //! change them. The node keeps the two apart, so options of both kinds make two proposals.
 
+use super::POLICY;
 use super::votes::{self, missing};
-use super::{MemberCommand, POLICY};
 use crate::client::Extra;
-use crate::exit::{CliError, Exit};
+use crate::exit::CliError;
 use crate::output::{Column, Kind, column};
 use crate::{Client, Context, proposal};
-use clap::{ArgGroup, ArgMatches, Args, Command, FromArgMatches, Subcommand};
+use clap::{ArgGroup, Args};
 use cpi::units::DurationText;
 use node_api::members::{ApprovalRule, PolicyChange, PolicyView};
 use node_api::proposals::{ProposalKind, RulesChange, RulesOutcome, RulesView};
@@ -21,14 +21,14 @@ const RULES: &[Column] = &[
     column("EXCLUDED VOTERS", "excluded_voters", Kind::Text),
 ];
 
-const EXAMPLES: &str = "Examples:\n  causeway member policy --admission-approvals majority\n  \
+pub(super) const EXAMPLES: &str = "Examples:\n  causeway member policy --admission-approvals majority\n  \
     causeway member policy --admission-cap 3 --notice-period 14d\n  \
     causeway member policy --exclude-voter lyon harbin --reason=latency";
 
-// The options that the released `MemberCommand::Policy` cannot gain. A doc comment would replace the verb's help.
-#[derive(Debug, Default, Args)]
+// The options that change the rules. A doc comment would replace the verb's help.
+#[derive(Debug, Args)]
 #[command(group(ArgGroup::new("rule").multiple(true)))]
-pub(super) struct RuleArgs {
+pub struct RuleArgs {
     /// The most approvals that an admission needs, 1 to 64, unless a member votes against it. A member that is admitted
     /// with fewer than other decisions need is on probation for the notice period.
     #[arg(long, group = "rule", value_name = "N|none", value_parser = admission_cap)]
@@ -49,7 +49,7 @@ pub(super) struct RuleArgs {
 
 impl RuleArgs {
     /// The request, if an option changes a rule.
-    fn change(self) -> Option<RulesChange> {
+    pub(super) fn change(self) -> Option<RulesChange> {
         let change = RulesChange {
             admission_cap: self.admission_cap,
             notice_period_s: self.notice_period,
@@ -77,57 +77,6 @@ fn notice_period_s(text: &str) -> Result<u64, &'static str> {
 
     let seconds = crate::duration(text).ok().map(|period| period.as_secs());
     seconds.filter(|seconds| (5..=365 * 86_400).contains(seconds)).ok_or("expected a time from 5s to 365d, or off")
-}
-
-/// The released `member` subcommands, with the options of the rules added to `policy`.
-#[derive(Debug)]
-pub struct WithRules {
-    command: MemberCommand,
-    rules: RuleArgs,
-}
-
-impl WithRules {
-    pub(super) async fn run(self, context: &Context) -> Result<Exit, CliError> {
-        let MemberCommand::Policy { admission_approvals, voters, learners } = self.command else {
-            return super::run(self.command, context).await;
-        };
-
-        let change = policy_change(admission_approvals, voters, learners);
-        run(context, &context.client()?, &change, self.rules.change()).await?;
-        Ok(Exit::Ok)
-    }
-}
-
-fn add_rules(member: Command) -> Command {
-    member.mut_subcommand("policy", |policy| RuleArgs::augment_args(policy).after_help(EXAMPLES))
-}
-
-impl Subcommand for WithRules {
-    fn augment_subcommands(command: Command) -> Command {
-        add_rules(MemberCommand::augment_subcommands(command))
-    }
-
-    fn augment_subcommands_for_update(command: Command) -> Command {
-        add_rules(MemberCommand::augment_subcommands_for_update(command))
-    }
-
-    fn has_subcommand(name: &str) -> bool {
-        MemberCommand::has_subcommand(name)
-    }
-}
-
-impl FromArgMatches for WithRules {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let rules = match matches.subcommand() {
-            Some(("policy", arguments)) => RuleArgs::from_arg_matches(arguments)?,
-            _ => RuleArgs::default(),
-        };
-        Ok(Self { command: MemberCommand::from_arg_matches(matches)?, rules })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|parsed| *self = parsed)
-    }
 }
 
 pub(super) fn policy_change(approvals: Option<u32>, voters: Option<u32>, learners: Option<u32>) -> PolicyChange {

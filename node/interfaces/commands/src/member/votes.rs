@@ -39,7 +39,7 @@ pub(super) async fn add_voting(client: &Client, output: &Output, members: &mut V
     columns
 }
 
-/// What a released response says about a proposal. It has no id.
+/// What the response to a vote reports about its proposal. It has no id.
 pub(super) struct Subject<'a> {
     pub kind: ProposalKind,
     pub region: Option<&'a str>,
@@ -64,7 +64,7 @@ impl Subject<'_> {
     }
 }
 
-/// Whether a proposal is about the rules, which share their kind with the released policy.
+/// Whether a proposal is about the rules, which share their kind with the policy.
 fn changes_rules(proposal: &ProposalView) -> bool {
     let fields = ["admission_cap", "notice_period", "named_voters", "excluded_voters"];
     proposal.changes.iter().any(|change| fields.iter().any(|field| change.field.starts_with(field)))

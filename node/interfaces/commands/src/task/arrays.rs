@@ -30,10 +30,8 @@ pub(super) async fn resolve_id(command: &mut TaskCommand, context: &Context) -> 
     | TaskCommand::Wait { id }
     | TaskCommand::Events { id, .. }
     | TaskCommand::Logs { id, .. }
-    | TaskCommand::Retry { id, .. }
     | TaskCommand::Ticket { id }
     | TaskCommand::Places { id }
-    | TaskCommand::Checkpoint { id, .. }
     | TaskCommand::Artifacts { id, .. }) = command
     else {
         return Ok(());

@@ -82,12 +82,6 @@ pub struct CheckpointArgs {
     output: Option<PathBuf>,
 }
 
-impl CheckpointArgs {
-    pub(super) fn latest(id: String, output: Option<PathBuf>) -> Self {
-        Self { id, list: false, at: None, output }
-    }
-}
-
 pub(super) async fn run(context: &Context, arguments: CheckpointArgs) -> Result<(), CliError> {
     let CheckpointArgs { id, list, at, output: target } = arguments;
     let id = super::arrays::id_of(&id, context).await?;

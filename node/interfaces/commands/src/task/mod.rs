@@ -33,7 +33,6 @@ pub(crate) mod table;
 pub(crate) mod tickets;
 mod top;
 mod uv_lock;
-mod verbs;
 pub(crate) mod volume_copy;
 pub(crate) mod work;
 
@@ -57,7 +56,6 @@ use show::{explain_text, plan_text, runs_text};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 pub use submit::RunArgs;
-pub use verbs::TaskVerb;
 
 pub(crate) const COLUMNS: &[Column] = &[
     column("ID", "id", Kind::Text),
@@ -125,6 +123,7 @@ pub(crate) const STATUS: &[Column] = &[
 ];
 
 /// The `task` subcommands.
+// A variant without a comment takes its help from its arguments.
 #[derive(Debug, Subcommand)]
 pub enum TaskCommand {
     /// Validates a task document. Works without a node; uses the node's dictionary if that is newer.
@@ -161,26 +160,7 @@ pub enum TaskCommand {
         after_help = "Examples:\n  causeway task run task.yaml --wait --timeout 10m\n  causeway task run task.yaml --plan ID --wait --logs"
     )]
     Run(Box<RunArgs>),
-    /// Lists the tasks submitted at this node, newest first. --project narrows the list to one project.
-    List {
-        /// Only tasks in one of these comma-separated states, or `open` or `ended`.
-        #[arg(long)]
-        state: Option<String>,
-        /// Only tasks whose name starts with this prefix.
-        #[arg(long)]
-        name: Option<String>,
-        /// Only tasks placed in this region.
-        #[arg(long = "in", value_name = "REGION")]
-        placed_in: Option<String>,
-        /// Only tasks that this user submitted.
-        #[arg(long, value_name = "NAME")]
-        user: Option<String>,
-        /// The elements of this array, which are otherwise left out.
-        #[arg(long, value_name = "ID")]
-        array: Option<String>,
-        #[command(flatten)]
-        list: ListArgs,
-    },
+    List(table::TableArgs),
     /// Shows a task's status.
     #[command(visible_alias = "get")]
     Status {
@@ -196,15 +176,8 @@ pub enum TaskCommand {
         /// The task's id, short id or name.
         id: String,
     },
-    /// Runs the failed and cancelled elements of an array again, or a task whose dependency failed.
-    #[command(after_help = "Example:\n  causeway task retry ID --wait")]
-    Retry {
-        /// The task's id, short id or name.
-        id: String,
-        /// Wait for the end; exit code 7 if an element fails.
-        #[arg(long)]
-        wait: bool,
-    },
+    #[command(alias = "rerun")]
+    Retry(retry::RetryArgs),
     /// Shows a task's event history.
     Events {
         /// The task's id, short id or name.
@@ -273,15 +246,7 @@ pub enum TaskCommand {
         /// The task's id, short id or name.
         id: String,
     },
-    /// Shows a task's latest checkpoint, or downloads it.
-    #[command(after_help = "Example:\n  causeway task checkpoint ID --output state")]
-    Checkpoint {
-        /// The task's id, short id or name.
-        id: String,
-        /// Unpack it into this folder; `-` prints the tar archive.
-        #[arg(long, value_name = "DIR")]
-        output: Option<PathBuf>,
-    },
+    Checkpoint(checkpoint::CheckpointArgs),
     /// Lists a task's outputs, or downloads them.
     #[command(
         after_help = "Examples:\n  causeway task artifacts ID --output results\n  causeway task artifacts ID metrics.json --output -"
@@ -296,6 +261,8 @@ pub enum TaskCommand {
         #[arg(long, value_name = "DIR")]
         output: Option<PathBuf>,
     },
+    Top(top::TopArgs),
+    Raise(raise::RaiseArgs),
 }
 
 /// Arguments of `task plan`.
@@ -321,10 +288,9 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
         TaskCommand::Diff { before, after } => return diff(output, &before, &after),
         TaskCommand::Plan(PlanArgs { file, work }) => return plan(context, &file, &work).await,
         TaskCommand::Run(arguments) => return submit::run(context, *arguments).await,
-        TaskCommand::List { state, name, placed_in, user, array, list } => {
-            let compare = table::CompareArgs::default();
-            table::run(context, table::TableArgs { state, name, placed_in, user, array, compare, list }).await?;
-        }
+        TaskCommand::List(arguments) => table::run(context, arguments).await?,
+        TaskCommand::Top(arguments) => top::run(context, arguments).await?,
+        TaskCommand::Raise(arguments) => raise::run(context, arguments).await?,
         TaskCommand::Wait { id } | TaskCommand::Status { id, wait: true } => {
             let client = TaskClient::open(context, &id)?;
             let mut task = wait_for_end(&client, context.limit(), false).await?;
@@ -338,7 +304,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             report::show(&client, &task).await;
             return verdict(&task);
         }
-        TaskCommand::Retry { id, wait } => return retry::run(context, retry::RetryArgs::unchanged(id, wait)).await,
+        TaskCommand::Retry(arguments) => return retry::run(context, arguments).await,
         TaskCommand::Status { id, wait: false } => {
             let client = TaskClient::open(context, &id)?;
             let mut task = client.status().await?;
@@ -392,9 +358,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             }
         }
         TaskCommand::Ticket { id } => ticket(context, &id).await?,
-        TaskCommand::Checkpoint { id, output: folder } => {
-            checkpoint::run(context, checkpoint::CheckpointArgs::latest(id, folder)).await?
-        }
+        TaskCommand::Checkpoint(arguments) => checkpoint::run(context, arguments).await?,
         TaskCommand::Artifacts { id, name, output: folder } => {
             let task = TaskClient::open(context, &id)?;
             match folder {

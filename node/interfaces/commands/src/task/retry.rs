@@ -21,7 +21,7 @@ use std::path::PathBuf;
 const UNSAVED_MS_MAX: u64 = 4 * 3_600_000;
 
 /// Runs a failed or cancelled task again from its checkpoint, or the failed and cancelled elements of an array.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  causeway task retry ID --wait --logs\n  causeway task retry ID --time 48h --at 7")]
 pub struct RetryArgs {
     /// The task's id, short id or name.
@@ -52,14 +52,8 @@ pub struct RetryArgs {
     output: Option<PathBuf>,
 }
 
-impl RetryArgs {
-    pub(super) fn unchanged(id: String, wait: bool) -> Self {
-        Self { id, wait, ..Self::default() }
-    }
-}
-
 /// The checkpoint that a new task starts from.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 pub(super) struct ResumeArgs {
     /// Start from the latest checkpoint of this task, which must be in the same project. `run` takes its settings too.
     #[arg(long, value_name = "TASK")]

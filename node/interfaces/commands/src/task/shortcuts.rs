@@ -112,8 +112,8 @@ impl Shortcut {
 impl From<Shortcut> for TaskCommand {
     fn from(shortcut: Shortcut) -> Self {
         match shortcut {
-            Shortcut::Ps { state, name, placed_in, user, array, list, .. } => {
-                Self::List { state, name, placed_in, user, array, list }
+            Shortcut::Ps { state, name, placed_in, user, array, compare, list, .. } => {
+                Self::List(TableArgs { state, name, placed_in, user, array, compare, list })
             }
             Shortcut::Logs { id, options } => Self::Logs { id, options },
             Shortcut::Status { id, wait } => Self::Status { id, wait },

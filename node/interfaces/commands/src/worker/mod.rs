@@ -6,11 +6,11 @@ pub mod readmit;
 pub mod systemd;
 
 use crate::client::{EmptyBody, encode};
+use crate::drain::DrainArgs;
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print, wide};
 use crate::{Client, Context, Extra, ListArgs, confirm};
 use clap::Subcommand;
-use node_api::hosts::DrainRequest;
 use node_api::pool_definitions::{DefinePool, PoolDefinition};
 use node_api::workers::{InviteWorker, WORKERS_BACKEND, WorkerInvitation, WorkerView};
 use reqwest::Method;
@@ -70,6 +70,8 @@ pub enum ManageCommand {
         /// Do not wait.
         #[arg(long)]
         no_wait: bool,
+        #[command(flatten)]
+        drain: DrainArgs,
     },
     /// Lets a drained worker accept new work again.
     Uncordon {
@@ -93,7 +95,7 @@ fn path(worker: &str) -> String {
     format!("/v1/workers/{}", encode(worker))
 }
 
-pub async fn manage(command: ManageCommand, drain: &DrainRequest, context: &Context) -> Result<Exit, CliError> {
+pub async fn manage(command: ManageCommand, context: &Context) -> Result<Exit, CliError> {
     let (client, output) = (&context.client()?, &context.output);
     match command {
         ManageCommand::Invite { pool, ttl, address } => {
@@ -106,8 +108,8 @@ pub async fn manage(command: ManageCommand, drain: &DrainRequest, context: &Cont
             let every: Vec<Column> = COLUMNS.iter().map(|column| Column { wide: false, ..*column }).collect();
             output.one(&client.get(&path(&worker), Vec::new()).await?, &every, "name")?;
         }
-        ManageCommand::Drain { worker, no_wait } => {
-            let mut view = client.post_as::<WorkerView>(&format!("{}/drain", path(&worker)), drain).await?;
+        ManageCommand::Drain { worker, no_wait, drain } => {
+            let mut view = client.post_as::<WorkerView>(&format!("{}/drain", path(&worker)), &drain.request()).await?;
             let began = Instant::now();
             if view.runs > 0 {
                 output.say(format!("no new work is accepted; {} runs have not ended yet", view.runs));
