@@ -146,10 +146,16 @@ fn add_cells(row: &mut Value, rules: &RulesView) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::member::MemberCommand;
+    use clap::{Command, FromArgMatches as _, Subcommand as _};
 
     fn parse(line: &str) -> Result<Option<RulesChange>, clap::Error> {
-        let matches = WithRules::augment_subcommands(Command::new("member")).try_get_matches_from(line.split(' '))?;
-        Ok(WithRules::from_arg_matches(&matches)?.rules.change())
+        let matches =
+            MemberCommand::augment_subcommands(Command::new("member")).try_get_matches_from(line.split(' '))?;
+        match MemberCommand::from_arg_matches(&matches)? {
+            MemberCommand::Policy { rules, .. } => Ok(rules.change()),
+            _ => Ok(None),
+        }
     }
 
     #[test]
@@ -167,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn released_options_change_no_rule() {
+    fn other_options_change_no_rule() {
         assert_eq!(parse("member policy --voters 5").expect("parses"), None);
         assert_eq!(parse("member ring").expect("parses"), None);
     }

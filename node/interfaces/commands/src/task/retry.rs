@@ -53,7 +53,7 @@ pub struct RetryArgs {
 }
 
 /// The checkpoint that a new task starts from.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct ResumeArgs {
     /// Start from the latest checkpoint of this task, which must be in the same project. `run` takes its settings too.
     #[arg(long, value_name = "TASK")]
