@@ -312,9 +312,9 @@ mix-overcharge: build ## shows that the mix finds a task that is charged more th
 	@scripts/setup.sh mix
 	$(BIN)/soak --mix --plant-overcharge --regions 2 --events restart --output $(CARGO_TARGET_DIR)/soak
 
-upgrade-test: build ## a rolling upgrade from the last release under load (OLD_COMMIT=151be17, or OLD=path/to/causeway)
+upgrade-test: build ## upgrade the last release's nodes in every order, while jobs run (OLD=path/to/causeway skips its build)
 	old=$$($(if $(OLD),realpath -e -- "$(OLD)",scripts/old-release.sh $(OLD_COMMIT))) \
-		&& CAUSEWAY_OLD=$$old $(CARGO) test --workspace --test e2e -- --ignored --nocapture upgrade::
+		&& CAUSEWAY_OLD=$$old $(CARGO) test --workspace --test e2e -- --ignored --test-threads=2 upgrade::
 
 .PHONY: record-release
 record-release: setup ## record COMMIT as a release, and begin the next version (docs/internals/releases.md)

@@ -194,6 +194,7 @@ impl LateHandlers {
             bulk: Some(self.bulk.clone()),
             gossip: Some(self.gossip.clone()),
             join: Some(self.join.clone()),
+            retired: node_migrate::boundary::RETIRED,
         }
     }
 }

@@ -123,7 +123,6 @@ impl Entry {
             Target::TimeLimit { .. } => {
                 Err(Refusal::Unsupported.because("its platform fixes a job's time limit at the start"))
             }
-            _ => Err(AttachError::unsupported()),
         }
     }
 

@@ -12,6 +12,7 @@
 //!
 //! No row is dropped. One that cannot be decoded stays as it is, and is logged with its table and key.
 
+pub mod boundary;
 mod check;
 mod deposit;
 mod error;

@@ -14,6 +14,7 @@ mod operator;
 mod restore;
 mod snapshots;
 mod supply;
+mod upgrade;
 mod work;
 
 use super::App;
@@ -48,6 +49,7 @@ features! {
     restore::escrow,
     restore::tasks,
     work::placement => node_tasks::routes::router,
+    upgrade::start,
     super::standby::announce,
     supply::hosts,
     work::secrets_and_checkpoints => node_secrets::routes::router,

@@ -198,7 +198,7 @@ impl Paths {
 
     /// Whether transfers are known to have no way of their own.
     fn lacks_way(&self) -> bool {
-        self.preferred.is_none() && self.ways(true).iter().all(|way| self.failed.contains_key(way))
+        self.preferred.is_none() && self.ways().iter().all(|way| self.failed.contains_key(way))
     }
 }
 

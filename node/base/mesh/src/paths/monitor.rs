@@ -3,9 +3,9 @@
 use super::selector::{Action, Measurement, Selector, Transport};
 use super::trial::{self, Candidate, Trial};
 use super::{Way, pacing, udp};
+use crate::addresses;
 use crate::core::{Command, Core};
 use crate::link::Link;
-use crate::{addresses, direct};
 use node_api::paths::{PathDirection, PathTransport};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -5,7 +5,7 @@ use super::trial::{self, Candidate, Trial};
 use super::{ControlPath, Way, WorkingWay, reachability, remedies, udp};
 use crate::core::Core;
 use crate::link::Link;
-use crate::{CallError, Endpoint, MeshError, MeshHandle, addresses, direct, transport};
+use crate::{CallError, Endpoint, MeshError, MeshHandle, addresses, transport};
 use cpi::ids::MemberId;
 use futures::future::join_all;
 use node_api::paths::{

@@ -1,0 +1,84 @@
+//! Waits for the members that have yet to be upgraded from 0.5.0, and names them in an alert. See `node_migrate::boundary`.
+
+use crate::app::App;
+use crate::app::placement::Placement;
+use consensus_core::negotiation::duration_in_words;
+use consensus_raft::RegistryHandle;
+use consensus_registry::command::RING_VERSION_BASELINE;
+use cpi::ids::MemberId;
+use node_alerts::{Alerts, Fault};
+use node_migrate::boundary::Boundary;
+use node_telemetry::background;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The least time that the notices of one round get.
+const NOTICE_TIME_MIN: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+struct UpgradeWait {
+    boundary: Boundary,
+    placement: Arc<Placement>,
+    registry: RegistryHandle,
+    alerts: Alerts,
+    period: Duration,
+}
+
+pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
+    let Some(boundary) = Boundary::open(&app.records, &app.mesh)? else { return Ok(()) };
+    let period = Duration::from_millis(app.config.negotiation.lease_renew_ms);
+
+    let registry = app.registry.clone();
+    let wait = UpgradeWait { boundary, placement: app.placement()?, registry, alerts: app.get()?, period };
+    background::every("upgrade_wait", period, &app.stop, wait, UpgradeWait::round);
+    Ok(())
+}
+
+impl UpgradeWait {
+    async fn round(self) -> anyhow::Result<()> {
+        let late = self.late_members().await?;
+        let left_ms = self.boundary.deadline.0.saturating_sub(node_api::time::now().0);
+        self.report(&late, left_ms);
+        if late.is_empty() || left_ms == 0 {
+            return Ok(());
+        }
+
+        let cancelled = self.placement.negotiation.update(move |machine, now| machine.wait_for_members(now, &late));
+        let cancelled = cancelled.await?;
+
+        // A member that does not respond must not delay the next round, on which the leases of the others depend.
+        let notices = cancelled.iter().map(|(member, runs)| self.boundary.notify(*member, runs));
+        let results = tokio::time::timeout(self.period.max(NOTICE_TIME_MIN), futures::future::join_all(notices)).await;
+        for error in results.into_iter().flatten().filter_map(Result::err) {
+            tracing::debug!(%error, "failed to notify a member that has yet to be upgraded; will retry");
+        }
+        Ok(())
+    }
+
+    async fn late_members(&self) -> anyhow::Result<BTreeSet<MemberId>> {
+        // The next ring version is raised when all counted members have been upgraded, and halts 0.5.0.
+        if self.registry.ring_version() > RING_VERSION_BASELINE {
+            return Ok(BTreeSet::new());
+        }
+
+        let members = self.placement.members.load().keys().copied().collect();
+        Ok(self.boundary.late_members(members).await?)
+    }
+
+    fn report(&self, late: &BTreeSet<MemberId>, left_ms: u64) {
+        let consequence = match left_ms {
+            0 => "it is no longer waited for, and counts as lost".to_owned(),
+            // In whole hours, so that the alert is not rewritten in every round.
+            _ => format!("it is waited for {} more", duration_in_words(left_ms.next_multiple_of(3_600_000))),
+        };
+        let next_step = "Ask the region's operator to upgrade. Until then runs continue, but no new task, result or \
+                         checkpoint passes between the two regions.";
+
+        let faults = late.iter().map(|member| {
+            let region = self.placement.members.region(*member);
+            Fault::new(&region, format!("region {region} has yet to be upgraded; {consequence}"), next_step, Vec::new())
+        });
+        self.alerts.observe("region_not_upgraded", (3 * self.period, Duration::ZERO), self.period, faults.collect());
+    }
+}
