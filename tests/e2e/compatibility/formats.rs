@@ -3,7 +3,7 @@
 use consensus_base::{codec, envelope};
 use consensus_billing as billing;
 use consensus_core::{custody, negotiation, operation, schedule};
-use consensus_registry;
+use consensus_registry as registry;
 use consensus_registry::{freshness, membership};
 use golden::binary;
 

@@ -4,6 +4,7 @@ use crate::governance::{approval_error, withdraw_objection};
 use crate::join::{AdmissionRegistry, Approvals, InviteError, PendingJoin};
 use crate::location;
 use crate::proposals::{ProposalDriver, ProposalError, ProposalOutcome};
+use async_trait::async_trait;
 use consensus_base::time::Timestamp;
 use consensus_raft::{RegistryHandle, RegistryStatus, Role};
 use consensus_registry::command::RING_VERSION_BASELINE;
