@@ -3,6 +3,7 @@
 use super::{BeginError, Notify, OperationHandle, OperationRowsError, reservation_key};
 use crate::plugins::Plugins;
 use adapter_contract::resources::{ProvisionRequest, ReserveRequest, ResourceTag, VolumeNeed};
+use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_base::time::Timestamp;
 use consensus_core::operation::{OperationPhase, OperationRecord, Verb};
