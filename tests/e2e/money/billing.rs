@@ -2,7 +2,7 @@
 
 use consensus_store::{RecordBatch, Records};
 use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, causeway, command, contains, ended, has, items, shell_task, submit, timers,
+    Ring, RingOptions, WAIT_TIMEOUT, causeway, command, contains, ended, items, shell_task, submit, timers,
 };
 use node_cli::Client;
 use node_storage::tables::BILLING_STATE;

@@ -199,7 +199,6 @@ mod tests {
     use adapter_contract::contract::{Adapter as _, RunRequest};
     use cpi::ids::{Epoch, Fence, TaskId};
     use cpi::resource::Quantity;
-    use node_mesh::FrameHandler as _;
 
     const ORIGIN: MemberId = MemberId(1);
     const STDOUT: Part = Part::Stream(LogStream::Stdout);
@@ -250,9 +249,10 @@ mod tests {
         assert_eq!((rest.bytes.len(), rest.end), (0, true), "waits for the end");
         assert!(service.answer(MemberId(2), STDOUT, ask(0, 0)).await.is_err());
         let frame = codec::encode(VERSION, &ask(0, 0)).unwrap();
-        let response = service.on_request(ORIGIN, StreamClass::Logs, frame.clone().into()).await.unwrap();
+        let respond = |request| service.respond(ORIGIN, request);
+        let response = ENDPOINT.handle(frame.clone().into(), respond).await.unwrap();
         let chunk: LogChunk = codec::decode(VERSION, &response, CHUNK_BYTES_MAX).unwrap();
         assert_eq!(chunk.bytes, b"said");
-        assert!(service.on_request(ORIGIN, StreamClass::Logs, frame[..5].to_vec().into()).await.is_err());
+        assert!(ENDPOINT.handle(frame[..5].to_vec().into(), respond).await.is_err());
     }
 }
