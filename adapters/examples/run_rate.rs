@@ -3,8 +3,8 @@
 //! `cargo run --release -p adapters --example run_rate -- SUPERVISOR_EXE [RUNS] [AT_ONCE]`, where SUPERVISOR_EXE is
 //! `target/release/causeway-run-supervisor`, or `causeway` (then `run-supervisor` is put in front of the folder).
 
-use adapters::contract::{Adapter as _, RunKey, RunRequest, RunState};
-use adapters::local::{LocalAdapter, LocalConfig};
+use adapter_contract::contract::{Adapter as _, RunKey, RunRequest, RunState};
+use adapter_builtin::local::{LocalAdapter, LocalConfig};
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::Quantity;
 use std::collections::BTreeMap;

@@ -153,7 +153,7 @@ impl Envelope {
     }
 
     /// Decodes an envelope whose exact bytes this node has verified before. Checks everything except the signature.
-    pub(crate) fn read(bytes: &[u8], expected: StatementKind, federation: &Federation) -> Result<Self, OpenError> {
+    pub fn read(bytes: &[u8], expected: StatementKind, federation: &Federation) -> Result<Self, OpenError> {
         let envelope = Self::from_bytes(bytes)?;
         envelope.belongs(expected, federation)?;
         Ok(envelope)
