@@ -12,7 +12,6 @@ use crate::oracle;
 use crate::queue::{Event, Queue};
 use crate::trace::{Detail, Step, Trace, number};
 use crate::wan::Wan;
-use consensus_core::capability::Capabilities;
 use consensus_core::extension::{Extended, Extensions};
 use consensus_core::negotiation::{
     Attempt, DigestPace, Input, Message, NegotiationConfig, Negotiator, OwnPool, PlanResult, QueuePolicy, Record,
@@ -116,8 +115,6 @@ pub struct World {
     /// One for each region if they exchange catalogues, and otherwise empty.
     pub(crate) exchanges: Vec<crate::exchange::Exchange>,
     pub(crate) phantoms: u64,
-    /// Whether origins treat outages as releases before 0.3.0 do.
-    pub(crate) gives_up_expired_runs: bool,
     /// Set in abridged mode, which skips steps that have no effect without faults.
     pub(crate) abridged: Option<Abridged>,
     pub(crate) queue: Queue,
@@ -177,7 +174,6 @@ impl World {
             disconnected: BTreeSet::new(),
             exchanges: Vec::new(),
             phantoms: 0,
-            gives_up_expired_runs: false,
             abridged: None,
             queue: Queue::default(),
             billing: None,
@@ -289,19 +285,12 @@ impl World {
         }
         let mut machine = Negotiator::new(node.member, node.incarnation, config, dictionary, seed);
         machine.set_queue_policy(self.queue_policy);
-        if self.gives_up_expired_runs {
-            machine.give_up_expired_runs();
-        }
         if let Some(market) = &self.market {
             market.prepare(node, &mut machine);
         }
         let restored = node.disk.restored(stale);
         machine.restore_extended(now, restored, &node.disk.rows);
         machine.handle(now, Input::Pools(node.pools.clone()));
-        let capabilities = Capabilities::current();
-        for other in self.peers_of(index) {
-            machine.set_capabilities(self.nodes[other].member, capabilities.clone());
-        }
         self.nodes[index].machine = Some(Box::new(machine));
         for other in self.peers_of(index) {
             let (member, place) = (self.nodes[other].member, self.nodes[other].place.clone());

@@ -17,7 +17,6 @@
 //! `before_stop` hooks, while the API, the mesh and the drivers still work. Runs continue under their supervisors.
 
 mod abandoned_runs;
-mod compat;
 pub(crate) mod dictionary;
 pub(crate) mod features;
 pub mod gossip;
@@ -32,7 +31,6 @@ mod standby;
 mod systemd;
 mod tickets;
 
-pub use compat::run;
 pub use logging::start_tracing;
 pub use node_storage::folder::{DataFolder, FolderError};
 pub(crate) use parts::version;
@@ -50,10 +48,10 @@ use node_api::time::timestamp;
 use node_billing::budgets::StoredBudgets;
 use node_billing::tariffs::StoredTariffs;
 use node_clock::Clock;
-use node_config::internal::Config;
+use node_config::Config;
 use node_http::server::HttpServer;
 use node_http::state::ReadinessCheck;
-use node_http::state::{AppState, Services};
+use node_http::state::{AppState, ReadinessChecks};
 use node_identity::{Identity, Signer};
 use node_membership::first_start::{self, FirstStart};
 use node_membership::join::Membership;
@@ -133,7 +131,7 @@ struct App {
     stop: CancellationToken,
     /// Cancelling it restarts the node.
     restart: CancellationToken,
-    services: Services,
+    readiness: ReadinessChecks,
     extensions: Extensions,
     before_stop: Vec<StopHook>,
     /// Whether this data folder has never had a node.
@@ -160,7 +158,7 @@ impl App {
 
     /// Adds a condition to `/readyz`.
     fn ready_if(&mut self, check: impl ReadinessCheck + 'static) {
-        self.services.readiness.push(Arc::new(check));
+        self.readiness.push(Arc::new(check));
     }
 
     /// Runs `hook` at the start of shutdown, while the API, the mesh and the drivers still work. It must bound its time.
@@ -202,7 +200,7 @@ impl LateHandlers {
 
 impl Node {
     /// Starts all parts in dependency order. A node of a pair has locked its folder and opened its part before.
-    async fn start_with(config: Config, paired: Option<(Arc<DataFolder>, Standby)>) -> anyhow::Result<Self> {
+    async fn start(config: Config, paired: Option<(Arc<DataFolder>, Standby)>) -> anyhow::Result<Self> {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let supervisor = Supervisor::new(stop.clone(), tasks.clone());
         let start = Self::start_supervised(config, paired, supervisor.clone(), stop, tasks);
@@ -228,9 +226,10 @@ impl Node {
             None => open_folder(&config)?,
         };
         let clock = open_clock(&folder);
+        migrate_records(&config, &folder, &standby).await?;
         node_membership::recovery::finish(folder.path()).context("installing the replacement registry")?;
         if folder.path().join(node_http::audit::RESTORE_MARKER).exists()
-            && let Err(error) = Box::pin(node_membership::follow_recoveries(&config.released())).await
+            && let Err(error) = Box::pin(node_membership::follow_recoveries(&config)).await
         {
             tracing::warn!(%error, "failed to follow the registry into a later epoch");
         }
@@ -251,7 +250,7 @@ impl Node {
         late.registry.serve_registry(registry.clone());
         let mut app = App {
             me: membership.member,
-            services: Services { records: Some(records.clone()), disk: Some(disk.clone()), ..Services::default() },
+            readiness: Vec::new(),
             config,
             membership,
             identity,
@@ -274,18 +273,20 @@ impl Node {
         // If the start fails or is abandoned, the tasks that already run must end.
         let abandoned = app.stop.clone().drop_guard();
         app.provide(clock);
+        app.provide(app.disk.clone());
         app.provide(standby.clone());
         features::start(&mut app).await?;
+        app.provide(app.readiness.clone());
         app.mesh.finish_start();
 
         let (access, tickets, plugins) = (app.get::<Access>()?, app.get::<Arc<Tickets>>()?, app.get()?);
         let gateway = app.get()?;
         let gateway_listen = app.config.gateway.listen.clone();
-        let App { config, membership, mesh, registry, metrics, services, stop, restart: again, tasks, .. } = app;
+        let App { config, membership, mesh, registry, metrics, records, stop, restart: again, tasks, .. } = app;
         let key = ApiKey::open_or_create(&config.api_key_file())?;
         access.end_sessions_of_replaced_keys(&key).await.map_err(|error| anyhow::anyhow!(error.detail))?;
         let region = config.region.name.clone();
-        let state = AppState::new(region.clone(), region.as_str(), key, config.http.clone(), metrics, services)
+        let state = AppState::new(region.clone(), region.as_str(), key, config.http.clone(), metrics, Some(records))
             .context("reading the stored responses for idempotency keys")?;
         state.set_extensions(app.extensions);
         let api = node_standby::routes::guard(crate::http::router(state.clone()), standby.clone());
@@ -370,7 +371,25 @@ fn open_clock(folder: &DataFolder) -> Clock {
 
 fn open_folder(config: &Config) -> anyhow::Result<(Arc<DataFolder>, Standby)> {
     let folder = Arc::new(DataFolder::open(&config.data.dir)?);
-    Ok((folder, Standby::open(&config.released(), &config.standby, parts::version())?))
+    node_migrate::recover(&config.records_dir())?;
+    Ok((folder, Standby::open(config, parts::version())?))
+}
+
+/// Converts records of an earlier format. That has a thread of its own, so that systemd is notified in time and signals
+/// are handled.
+async fn migrate_records(config: &Config, folder: &Arc<DataFolder>, standby: &Standby) -> anyhow::Result<()> {
+    let records = config.records_dir();
+    let lock = Arc::clone(folder);
+    let standby = standby.clone();
+
+    let migrated = node_telemetry::spawn::spawn_blocking(move || {
+        // The thread outlives a start that is abandoned.
+        let _lock = lock;
+        let _no_stream = standby.exclude_streams();
+        node_migrate::migrate(&records, node_api::time::now())
+    });
+    migrated.await?.context("migrating the node's records")?;
+    Ok(())
 }
 
 /// Starts the listener for services without a model, if one is configured.
@@ -493,10 +512,10 @@ fn shown_certificate(config: &Config, http: &HttpServer, stop: &CancellationToke
 }
 
 /// Runs a node until SIGTERM or SIGINT, or until it must restart.
-pub(crate) async fn run_with(config: Config) -> anyhow::Result<Ended> {
+pub async fn run(config: Config) -> anyhow::Result<Ended> {
     let mut signals = parts::ShutdownSignals::new()?;
     let mut paired = None;
-    if Standby::is_paired(&config.released())? {
+    if Standby::is_paired(&config)? {
         let disk = DiskSpace::new(&config.data.dir, config.data.free_bytes_min);
         Ballast::new(&config.data.dir, config.data.ballast_bytes, disk).look();
         let (folder, standby) = open_folder(&config)?;
@@ -518,7 +537,7 @@ pub(crate) async fn run_with(config: Config) -> anyhow::Result<Ended> {
         }
     };
     let started = tokio::select! {
-        node = systemd::notify_after(Box::pin(Node::start_with(config, paired))) => node,
+        node = systemd::notify_after(Box::pin(Node::start(config, paired))) => node,
         () = demoted => Err(anyhow::anyhow!("the other node has taken over")),
         signal = signals.stopped_by() => {
             tracing::info!(signal, "received shutdown signal during startup");

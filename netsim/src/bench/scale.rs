@@ -7,7 +7,6 @@ use crate::input::{ServerRow, Site, TaskRow};
 use crate::report::{Report, SizePoint};
 use crate::trace::Detail;
 use anyhow::Context as _;
-use consensus_core::negotiation::{DIGEST_BODY_BYTES_MAX, DIGEST_BYTES_MAX};
 use consensus_registry::membership::{Candidate, PEERS_MAX, choose_peers};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -23,8 +22,8 @@ const CORES: f64 = 8.0;
 const LOAD: f64 = 0.8;
 /// Assumed size of a message, including signature and framing.
 const MESSAGE_BYTES: f64 = 500.0;
-/// Size of a digest's signature and framing.
-const ENVELOPE_BYTES: f64 = (DIGEST_BYTES_MAX - DIGEST_BODY_BYTES_MAX) as f64;
+/// Assumed size of a digest's framing.
+const ENVELOPE_BYTES: f64 = 192.0;
 
 /// Benchmark options.
 #[derive(Debug)]

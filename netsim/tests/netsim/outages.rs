@@ -1,6 +1,5 @@
 //! Runs through planned stops, crashes and partitions, in federations of one to four regions.
 
-use consensus_core::capability::Capabilities;
 use consensus_core::negotiation::{Input, NegotiationConfig};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::ReasonCode;
@@ -161,18 +160,12 @@ fn a_short_run_fails_over_quickly_again_after_a_planned_stop() {
 }
 
 #[test]
-fn no_lease_is_extended_for_must_stop_or_past_an_older_holder() {
-    for (provider, on_partition, older) in
-        [(1, OnPartition::MustStop, None), (1, OnPartition::Stop, Some(1)), (0, OnPartition::Stop, Some(3))]
-    {
-        let (mut world, id) = Case { provider, on_partition, has_alternative: false, ..CASE }.start();
-        if let Some(member) = older {
-            world.update(provider, |machine, _| machine.set_capabilities(MemberId(member), Capabilities::default()));
-        }
-        world.stop(provider, STOP_MS);
-        pass(&mut world, 1);
-        assert_eq!(world.active_runs(id), 0);
-    }
+fn no_lease_is_extended_for_must_stop() {
+    let (mut world, id) =
+        Case { provider: 1, on_partition: OnPartition::MustStop, has_alternative: false, ..CASE }.start();
+    world.stop(1, STOP_MS);
+    pass(&mut world, 1);
+    assert_eq!(world.active_runs(id), 0);
 }
 
 #[test]

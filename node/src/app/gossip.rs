@@ -5,13 +5,9 @@ use cpi::ids::MemberId;
 use node_membership::proposals::ProposalDriver;
 use node_mesh::{GossipHandler, GossipVerdict, Topic};
 use node_registry::pending::PendingDriver;
-use node_supply::digests::DigestGate;
-use std::sync::Arc;
 
 /// The validators of all gossip topics.
 pub struct GossipRouter {
-    /// Validates capacity digests.
-    pub digests: Arc<DigestGate>,
     /// Validates signed registrations.
     pub registrations: PendingDriver,
     /// Validates signed votes.
@@ -21,13 +17,9 @@ pub struct GossipRouter {
 impl GossipHandler for GossipRouter {
     fn on_gossip(&self, author: MemberId, topic: Topic, payload: Bytes) -> GossipVerdict {
         match topic {
-            Topic::Digests => self.digests.on_digest(author, &payload),
+            Topic::Digests => GossipVerdict::Ignore,
             Topic::Registrations => self.registrations.on_registration(author, &payload),
             Topic::Votes => self.votes.on_vote(author, &payload),
         }
-    }
-
-    fn should_forward(&self, author: MemberId, topic: Topic) -> bool {
-        topic != Topic::Digests || self.digests.should_forward(author, std::time::Instant::now())
     }
 }

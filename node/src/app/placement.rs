@@ -2,7 +2,7 @@
 //!
 //! [`Placement::start`] needs a running mesh, the registry handle and a watch of the members. It returns the HTTP
 //! services and the mesh handlers: `frames` for the `Negotiation`, `Custody` and `RunEvents` classes, `logs` for
-//! `Logs`, `bulk` for bulk streams, and `digests` for `Digests` and gossip.
+//! `Logs`, and `bulk` for bulk streams.
 
 pub(super) mod storage;
 
@@ -20,10 +20,9 @@ use cpi::identifier::Cpi;
 use cpi::ids::{ContentDigest, MemberId, StableKey};
 use ed25519_dalek::SigningKey;
 use node_api::workers::WORKERS_BACKEND;
-use node_artifacts::port::Artifacts;
+use node_artifacts::Artifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, Engine, Retention};
-use node_config::internal::Config;
-use node_config::{AwardMode, NegotiationSection, NodeConfig};
+use node_config::{AwardMode, Config, NegotiationSection};
 use node_credit::EvidenceQueue;
 use node_datasets::{DatasetParts, Datasets};
 use node_intake::RestoreError;
@@ -37,7 +36,7 @@ use node_runs::{ExecutorParts, ExecutorSettings, RunExecutor, RunTable};
 use node_scheduling::{Scheduling, SchedulingParts, StoredPolicy};
 use node_storage::encrypted::keys::OpenStoreError;
 use node_supply::adapters::Adapters;
-use node_supply::digests::{DigestGate, DigestParts, IdentifierLookup};
+use node_supply::digests::{DigestParts, IdentifierLookup};
 use node_supply::operations::service::OperationService;
 use node_supply::operations::{OperationParts, OperationRows, OperationRowsError};
 use node_supply::plugins::{Plugins, PluginsError, StoredPoolsError};
@@ -48,7 +47,6 @@ use node_tasks::negotiation::{
     Inbox, NegotiationHandle, NegotiationParts, Scorer, connections, disk_watch, roster_age,
 };
 use node_tasks::observer::RunObserver;
-use node_tasks::port::Tasks;
 use node_tasks::records::{TaskRecords, TaskRecordsError};
 use node_tasks::run_peers::RunPeers;
 use node_tasks::service::arrivals::Arrivals;
@@ -100,12 +98,12 @@ pub enum StartPlacementError {
 /// The dependencies of `Placement`.
 pub struct PlacementParts {
     /// The node's configuration.
-    pub config: NodeConfig,
+    pub config: Config,
     /// This member.
     pub me: MemberId,
     /// Its federation.
     pub federation: Federation,
-    /// Signs statements and digests.
+    /// Signs statements.
     pub signing_key: Arc<SigningKey>,
     /// The node's records.
     pub records: Records,
@@ -130,7 +128,7 @@ pub struct PlacementParts {
 /// The running services and mesh handlers.
 pub struct Placement {
     /// Backs the task routes.
-    pub tasks: Arc<Tasks>,
+    pub tasks: Arc<TaskService>,
     /// Backs the pool routes.
     pub pools: Arc<PoolService>,
     /// Backs the adapter routes.
@@ -143,8 +141,6 @@ pub struct Placement {
     pub logs: Arc<LogService>,
     /// Serves bulk streams.
     pub bulk: Arc<ArtifactServer>,
-    /// Validates capacity digests from gossip and from the `Digests` class.
-    pub digests: Arc<DigestGate>,
     /// Backs the operation routes.
     pub operations: Arc<OperationService>,
     /// The plugins; stopped after everything that calls them.
@@ -182,37 +178,28 @@ impl Placement {
         Scheduling::new(policy, SchedulingParts { negotiation, input_bytes_max: self.input_bytes_max.clone(), members })
     }
 
-    /// Like [`Self::start`], and reports leases and tasks to `observer`. The negotiator starts with `settings`.
-    /// `config` is the complete form of `parts.config`.
-    pub(crate) async fn start_observed(
+    /// Starts all parts and spawns their background tasks. Leases and tasks are reported to `observer`, and the
+    /// negotiator starts with `settings`.
+    pub(crate) async fn start(
         parts: PlacementParts,
-        config: &Config,
         observer: Option<Arc<dyn RunObserver>>,
         mut settings: Vec<Input>,
     ) -> Result<Self, StartPlacementError> {
-        let PlacementParts { me, mesh, stop, .. } = &parts;
+        let PlacementParts { config, me, mesh, stop, .. } = &parts;
 
         // Backends resolve the models in their configuration when they open.
         adapter_contract::dictionary::activate((parts.dictionary)());
 
-        let backends = Backends::new(parts.config.pools.clone());
+        let backends = Backends::new(config.pool_specs());
         backends.offer(Models::features(&config.models));
         backends.add_folder_source(Arc::new(node_volumes::Mounts::new(parts.records.clone())));
         let (dictionary, owner) = (Arc::clone(&parts.dictionary), owner_of(parts.federation, *me));
-        let for_workers = config.local_sandbox().into();
-        let plugins =
-            Plugins::open_with(&parts.config, parts.records.clone(), dictionary, backends.clone(), owner, for_workers)
-                .await?;
-        plugins.require_chips_by_config(config.pool_names(|pool| pool.require_chips));
-        plugins.set_software_by_config(config.pool_software());
+        let plugins = Plugins::open(config, parts.records.clone(), dictionary, backends.clone(), owner).await?;
         backends.set_mirrors(config.environments.variables());
         backends.set_build_proxy(config.environments.proxy_variables(|name| std::env::var(name).ok()));
-        plugins.allow_root(config.pool_names(|pool| pool.allow_root)).await;
         let orders = super::orders::open(config, &parts.records, &plugins)?;
         let manual = node_orders::backend::Manual::install(orders.clone(), &plugins);
         plugins.set_supervisor(parts.supervisor_exe.clone()).await;
-        plugins.set_local_devices(config.adapters.local.devices.clone()).await;
-        plugins.set_local_sandbox(config.local_sandbox()).await;
         node_intake::restore(&parts.records, &plugins).await.map_err(|error| match error {
             RestoreError::Backend(StoredPoolsError::Local(error)) => StartPlacementError::Local(error),
             error => StartPlacementError::Pools(error),
@@ -355,25 +342,20 @@ impl Placement {
             region_of: Box::new(move |member| regions.region(member)),
             pending_limit: Box::new(move |pool| limits.pending_limit(pool)),
         };
-        let (_, input_bytes_max) = RunExecutor::spawn_adjustable(executor, Some(run_services.custodians()), lookups);
+        let (_, input_bytes_max) = RunExecutor::spawn(executor, Some(run_services.custodians()), lookups);
         let pools = Arc::new(PoolService::new(*me, negotiation.clone(), members.clone()).with_plugins(&plugins));
-        let (gate, received) = digests::gate(parts.federation, members.clone());
         let digest_parts = DigestParts {
             me: *me,
-            federation: parts.federation,
-            signing_key: Arc::clone(&parts.signing_key),
             mesh: mesh.clone(),
             members: members.clone(),
             news: Arc::new(negotiation.clone()),
             own: own_digests,
-            gate: Arc::clone(&gate),
-            received,
             identifiers: Arc::new(Lookup::new(config, parts.registry.clone())),
             applied: parts.registry.watch_applied(),
             pace: digest_pace(section),
             stop: stop.clone(),
         };
-        digests::start_with_catalogue(digest_parts, Arc::clone(&pools));
+        digests::start(digest_parts, Arc::clone(&pools));
         background::spawn_critical("pools", Arc::clone(&plugins).run(negotiation.clone(), stop.clone()));
         background::spawn_critical("manual_backend", manual.run(negotiation.clone(), operations.clone(), stop.clone()));
         let age_max = Duration::from_millis(section.roster_age_ms_max);
@@ -441,8 +423,9 @@ impl Placement {
         let dataset_repair = datasets.0.repairer(config.negotiation.custodian_regions.clone());
         node_tasks::copies::start(&service, run_services.checkpoints.clone(), dataset_repair, stop);
         background::spawn("log_copies", Arc::clone(&service).keep_logs_copied(stop.clone()));
+        service.spawn_background_tasks(stop);
         Ok(Self {
-            tasks: Arc::new(Tasks::start(service, stop.clone())),
+            tasks: service,
             pools,
             adapters: Arc::new(Adapters::new(Arc::clone(&plugins), negotiation.clone())),
             artifacts: Arc::new(Artifacts {
@@ -453,7 +436,6 @@ impl Placement {
             frames,
             logs: Arc::new(logs),
             bulk: Arc::new(bulk),
-            digests: gate,
             operations: Arc::new(OperationService { handle: operations, plugins: Arc::clone(&plugins) }),
             orders,
             plugins,

@@ -7,7 +7,7 @@ use consensus_core::negotiation::LeasePhase;
 use futures::FutureExt as _;
 use node_alerts::{Alerts, Fault};
 use node_api::system::Check;
-use node_config::internal::Config;
+use node_config::Config;
 use node_http::state::ReadinessCheck;
 use node_standby::{Addresses, Region, Standby};
 use node_telemetry::background;
@@ -70,8 +70,7 @@ pub(super) async fn until_active(config: &Config, standby: &Standby) -> anyhow::
     standby.set_http_address(http.address());
     let own_host = standby.subscribe().borrow().hosts.first().cloned();
     if let Some(host) = own_host.filter(|_| standby.is_demoted()) {
-        node_supply::plugins::serve_added_gateway_at(&config.released(), &host)
-            .context("recording this machine's host")?;
+        node_supply::plugins::serve_added_gateway_at(config, &host).context("recording this machine's host")?;
     }
     let published = publish(config, &http, Vec::new(), shown_certificate(config, &http, &stop)?)?;
     tracing::info!(region = %config.region.name, http = http.url(), role = standby.status().role, "the node is waiting");
@@ -103,7 +102,7 @@ pub(super) async fn feature(app: &mut App) -> anyhow::Result<()> {
     let own = listening.iter().filter(|address| !parts::is_loopback(address)).find_map(ip_of);
     standby.set_region(Region {
         registry: app.registry.clone(),
-        audit: app.services.audit.clone(),
+        audit: app.get().ok(),
         local_runs: Box::new(local_runs),
         ip: own.or_else(|| announced(&app.config, &listening).iter().find_map(ip_of)),
         runtime: tokio::runtime::Handle::current(),
@@ -112,12 +111,12 @@ pub(super) async fn feature(app: &mut App) -> anyhow::Result<()> {
     app.ready_if(Unblocked(standby.clone()));
 
     let (mut addresses, stop) = (standby.subscribe(), app.stop.clone());
-    let (handle, registry, alerts) = (app.registry.clone(), app.get()?, app.get::<Alerts>()?);
+    let (handle, alerts) = (app.registry.clone(), app.get::<Alerts>()?);
     let delay = Duration::from_millis(app.config.negotiation.lease_ttl_ms.min(30_000));
     let follow = async move {
         addresses.wait_for(|addresses| !addresses.urls.is_empty()).await.map(drop).context("the pair has ended")?;
         let report = |is_automatic| standby.set_automatic(is_automatic);
-        let witness = node_membership::witness::watch(handle.clone(), registry, report, CancellationToken::new());
+        let witness = node_membership::witness::watch(handle.clone(), report, CancellationToken::new());
         let alert = async {
             loop {
                 alerts.observe("standby_lost", (delay, POLL_PERIOD), POLL_PERIOD, faults(&standby));

@@ -20,7 +20,6 @@ fn golden_negotiation() {
     frames("core/negotiation", 3, |messages| {
         negotiation::seal_frames(cpi::ids::MemberId(7), messages, |signed| signed)
     });
-    binary::<negotiation::Digest>("core/digest", 4);
     binary::<negotiation::TaskRecord>("core/task", 1);
     binary::<negotiation::LeaseRecord>("core/lease", 1);
     binary::<negotiation::TaskEvent>("core/event", 1);

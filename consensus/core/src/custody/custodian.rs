@@ -8,7 +8,7 @@ use super::kept::{Following, Kept, Peer, Role};
 use super::message::Message;
 use super::ring;
 use super::ring::Seat;
-use crate::capability::Capabilities;
+use crate::admission::Release;
 use crate::extension::Extensions;
 use crate::negotiation::timers::Timers;
 use crate::negotiation::{Attempt, Canceller, Output, PersistId, Record, RestoredTask, Row, RowExtensions};
@@ -84,9 +84,8 @@ pub struct Custodian {
     pub(super) peers: BTreeMap<MemberId, Peer>,
     /// The custodians that each origin allows, if it restricts them.
     pub(super) allowed: BTreeMap<MemberId, AllowList>,
-    /// Each member's latest incarnation, and whether it understands job options.
-    pub(super) releases: BTreeMap<MemberId, (u64, bool)>,
-    pub(super) capabilities: BTreeMap<MemberId, Capabilities>,
+    /// The release of each member, if it is known.
+    pub(super) releases: BTreeMap<MemberId, Release>,
     /// Tasks waiting to be claimed.
     pub(super) queue: BTreeSet<TaskId>,
     pub(super) claiming: usize,
@@ -117,7 +116,6 @@ impl Custodian {
             members: BTreeMap::new(),
             peers: BTreeMap::new(),
             releases: BTreeMap::new(),
-            capabilities: BTreeMap::new(),
             queue: BTreeSet::new(),
             claiming: 0,
             adopted: BTreeSet::new(),
@@ -183,7 +181,6 @@ impl Custodian {
             Input::Gone(member) => {
                 self.members.remove(&member);
                 self.releases.remove(&member);
-                self.capabilities.remove(&member);
             }
             Input::Reachable { member, reachable } => {
                 if let Some(info) = self.members.get_mut(&member) {

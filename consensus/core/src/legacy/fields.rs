@@ -1,7 +1,6 @@
 //! Released fields that hold several facts: a principal, the document of an ask, and the terms of a score.
 
-use crate::negotiation::{BUDGET_PRINCIPAL, Canceller, CreditTerm, External, JobNeeds, Terms};
-use bytes::Bytes;
+use crate::negotiation::{BUDGET_PRINCIPAL, Canceller, CreditTerm, External, Terms};
 
 const DEFAULT_PROJECT: &str = "default";
 
@@ -25,16 +24,6 @@ pub(crate) fn canceller_of(text: &str) -> Canceller {
     let split = text.rsplit_once('@').and_then(|(principal, member)| Some((principal, Some(member.parse().ok()?))));
     let (principal, member) = split.unwrap_or((text, None));
     Canceller { principal: principal.to_owned(), member, is_budget: principal.starts_with(BUDGET_PRINCIPAL) }
-}
-
-/// Two numbers as text, in place of the document of an ask that commits nothing.
-pub(crate) fn ask_summary(needs: JobNeeds) -> Bytes {
-    format!("{} {}", needs.features, needs.entry_points).into()
-}
-
-pub(crate) fn read_ask_summary(summary: &[u8]) -> JobNeeds {
-    let number = |at| str::from_utf8(summary).ok().and_then(|text| text.split(' ').nth(at)?.parse().ok()).unwrap_or(0);
-    JobNeeds { features: number(0), entry_points: number(1) }
 }
 
 /// Bit offset of the second term in a word that packs two.

@@ -5,6 +5,7 @@ use super::credit::Credit;
 use super::demand::Demand;
 use super::digest::Digest;
 use super::region::Region;
+use crate::admission::Release;
 use crate::catalogue::Listing;
 use consensus_base::time::Monotonic;
 use cpi::dictionary::Dictionary;
@@ -27,6 +28,8 @@ pub struct Directory {
     regions: BTreeMap<MemberId, Region>,
     /// Members whose digests are stored.
     with_digest: BTreeSet<MemberId>,
+    /// The release of each member, if it is known. It may be known before the member is admitted.
+    releases: BTreeMap<MemberId, Release>,
     dictionary: Arc<Dictionary>,
     me: MemberId,
     demand: Demand,
@@ -39,6 +42,7 @@ impl Directory {
         Self {
             regions: BTreeMap::new(),
             with_digest: BTreeSet::new(),
+            releases: BTreeMap::new(),
             dictionary,
             me,
             demand: Demand::default(),
@@ -102,8 +106,16 @@ impl Directory {
             region.place = place;
             region.active = active;
         } else if self.regions.len() < REGIONS_MAX {
-            self.regions.insert(member, Region::new(place, active));
+            let release = self.releases.get(&member).copied().unwrap_or(Release::CURRENT);
+            self.regions.insert(member, Region::new(place, active, release));
             self.apply_credit(member..=member);
+        }
+    }
+
+    pub(super) fn set_release(&mut self, member: MemberId, release: Release) {
+        self.releases.insert(member, release);
+        if let Some(region) = self.regions.get_mut(&member) {
+            region.release = release;
         }
     }
 
@@ -129,6 +141,7 @@ impl Directory {
     pub fn remove(&mut self, member: MemberId) {
         self.forget_digest(member);
         self.regions.remove(&member);
+        self.releases.remove(&member);
     }
 
     fn forget_digest(&mut self, member: MemberId) {
@@ -171,7 +184,7 @@ impl Directory {
 
     fn store(&mut self, digest: Arc<Digest>, listing: Option<Listing>, now: Monotonic) -> bool {
         let Some(region) = self.regions.get(&digest.member) else { return false };
-        // A digest for older peers may be cut, so it never replaces a listing of the same incarnation.
+        // A bare digest has fewer facts, so it never replaces a listing of the same incarnation.
         let version = (digest.incarnation, listing.is_some(), digest.sequence);
         let newer =
             region.digest.as_ref().is_none_or(|old| (old.incarnation, region.listed.is_some(), old.sequence) < version);
@@ -240,7 +253,6 @@ mod tests {
             draining: false,
             pools: Vec::new(),
             shapes: Vec::new(),
-            truncated: false,
         })
     }
 

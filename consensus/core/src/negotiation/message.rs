@@ -62,7 +62,7 @@ pub struct Ask {
     pub ttl_ms: u64,
     /// Bargaining round: 1, plus one for each counter-offer that the origin replied to.
     pub round: u8,
-    /// The task document as JSON text, if the provider may commit. Otherwise a summary for older releases, or nothing.
+    /// The task document as JSON text, if the provider may commit.
     pub document: Option<Bytes>,
     /// Members that may adopt the task and take over the lease; empty if the ask commits nothing.
     pub custodians: Vec<MemberId>,
@@ -215,7 +215,7 @@ pub enum Progress {
     },
     /// The run lost its lease and is frozen.
     Frozen,
-    /// What the run is doing besides its command, such as pulling an image. Not sent to release 0.1.0.
+    /// What the run is doing besides its command, such as pulling an image.
     Activity(String),
 }
 
@@ -329,7 +329,7 @@ pub enum Message {
     /// Origin answers a renewal request.
     Renewed(Renewed),
     /// Origin asks which of these artifacts the region has. The provider's driver replies, since the state machine has
-    /// no disk access. Older releases ignore the message and are assumed to have none.
+    /// no disk access.
     Seek(Attempt, Vec<ContentDigest>),
     /// Provider reports which of those artifacts it has.
     Has(Attempt, Vec<(ContentDigest, bool)>),

@@ -4,6 +4,7 @@
 
 use super::amount::total_of;
 use super::contents::long_contents;
+use crate::admission::Release;
 use cpi::dictionary::Dictionary;
 use cpi::filter::{Filter, FilterError};
 use cpi::ids::{ContentDigest, RegionName};
@@ -284,6 +285,8 @@ pub struct Preferences {
     pub durability: Option<Durability>,
     /// Large inputs and their sizes. Regions that already have them rank higher.
     pub inputs: Vec<(ContentDigest, u64)>,
+    /// The oldest release that may run the task. The negotiator copies it from the admission record.
+    pub min_release: Release,
 }
 
 impl Preferences {
@@ -309,6 +312,7 @@ impl Preferences {
             objective: task.objective,
             durability: task.durability,
             inputs: long_contents(task.inputs.iter().filter_map(|input| Some((input.digest?, input.size_bytes?)))),
+            min_release: Release::BASELINE,
         })
     }
 }

@@ -5,12 +5,11 @@ use super::event::TaskEvent;
 use super::message::Message;
 use super::record::{Record, TaskRecord};
 use super::rows::{Batch, Output, RowExtensions};
-use crate::capability::Capabilities;
 use crate::custody;
 use crate::custody::CustodyRecord;
 use crate::extension::{Extended, Extensions, Tag};
 use cpi::ids::MemberId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Pending actions and the persist id counter.
@@ -18,8 +17,6 @@ use std::sync::Arc;
 pub struct Outbox {
     actions: VecDeque<Output>,
     pub(super) notices: VecDeque<(MemberId, Extensions)>,
-    /// The last known capabilities of each member, this one included.
-    pub(super) capabilities: BTreeMap<MemberId, Capabilities>,
     last: PersistId,
     steps: VecDeque<Step>,
     to_own_custodian: VecDeque<custody::Message>,
@@ -99,19 +96,9 @@ impl Outbox {
         self.push(Output { extensions, ..Action::Send { to, message, after: Some(after) }.into() });
     }
 
-    /// Sends a notice: a message that consists of one extension. It is unsigned, and older releases do not get it.
+    /// Sends a notice: a message that consists of one extension. It is unsigned.
     pub fn notify<T: serde::Serialize>(&mut self, to: MemberId, tag: Tag<T>, value: &T) {
         self.notices.push_back((to, Extensions::of(tag, value)));
-    }
-
-    /// Whether `member` had `capability` when it last connected.
-    pub fn supports(&self, member: MemberId, capability: &str) -> bool {
-        self.capabilities.get(&member).is_some_and(|known| known.has(capability))
-    }
-
-    /// Whether `member` is known not to have `capability`.
-    pub fn lacks(&self, member: MemberId, capability: &str) -> bool {
-        self.capabilities.get(&member).is_some_and(|known| !known.has(capability))
     }
 
     /// Sends an order to the executor immediately.

@@ -54,14 +54,13 @@ pub struct PlanResult {
 }
 
 impl PlanResult {
-    /// Why no region can accept the task, however long it waits. `None` if a region was not asked, or was judged by a
-    /// digest that may lack some of its pools.
+    /// Why no region can accept the task, however long it waits. `None` if a region was not asked, or has not
+    /// reported its capacity.
     pub fn lasting_refusal(&self, directory: &Directory) -> Option<Reason> {
         let is_certain = |refused: &Refused| {
-            let digest = directory.get(refused.member).and_then(|region| region.digest.as_ref());
-            let is_whole = digest.is_some_and(|digest| !digest.may_lack_pools());
+            let is_known = directory.get(refused.member).is_some_and(|region| region.digest.is_some());
             let is_excluded = matches!(refused.clause, Clause::Residency | Clause::Regions | Clause::Cities);
-            !refused.reason.code.is_retryable() && (is_whole || is_excluded)
+            !refused.reason.code.is_retryable() && (is_known || is_excluded)
         };
         let is_refused = self.offers.is_empty() && self.unasked == 0 && !self.refusals.is_empty();
         (is_refused && self.refusals.iter().all(is_certain)).then(|| permanent_reason(&self.refusals))

@@ -13,7 +13,6 @@
 use super::message::Attempt;
 use super::negotiator::Negotiator;
 use super::outage::PlannedStop;
-use crate::capability;
 use crate::extension::{Extensions, tags};
 use consensus_base::time::Now;
 use cpi::ids::MemberId;
@@ -36,16 +35,12 @@ impl Negotiator {
     /// [`Self::is_stop_noted`], or for a bounded time. Another call repeats the announcement where it is unanswered.
     pub fn announce_stop(&mut self, now: Now, for_ms: u64) {
         let connected = self.origin.directory().iter().filter(|(_, region)| region.rtt_ms.is_some());
-        let mut members: BTreeSet<MemberId> = connected
-            .map(|(member, _)| *member)
-            .chain([self.me()])
-            .filter(|member| self.out.supports(*member, capability::PLANNED_STOPS))
-            .collect();
+        let mut members: BTreeSet<MemberId> = connected.map(|(member, _)| *member).chain([self.me()]).collect();
 
-        // A counterparty may have just reconnected, before its round-trip time or its capabilities are known.
+        // A counterparty may have just reconnected, before its round-trip time is known.
         let providers = self.origin.by_provider.iter().filter(|(_, tasks)| !tasks.is_empty());
         let counterparties = providers.map(|(provider, _)| *provider).chain(self.provider.lease_holders());
-        members.extend(counterparties.filter(|member| !self.out.lacks(*member, capability::PLANNED_STOPS)));
+        members.extend(counterparties);
 
         self.provider.announce_stop(now, for_ms, members, &mut self.out);
         self.settle(now);
@@ -69,12 +64,6 @@ impl Negotiator {
     /// Notes that a run in this region has made a checkpoint.
     pub fn note_own_checkpoint(&mut self, now: Now, run: Attempt) {
         self.provider.note_saved(now.wall, &run);
-    }
-
-    /// Makes this origin give a run up as soon as its lease expires, and count that as an attempt, as releases before
-    /// 0.3.0 do. For comparisons in the simulator.
-    pub fn give_up_expired_runs(&mut self) {
-        self.origin.tolerates_outages = false;
     }
 
     pub(super) fn handle_stop_notice(&mut self, now: Now, from: MemberId, notice: &Extensions) {

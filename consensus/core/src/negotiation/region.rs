@@ -12,6 +12,7 @@ use super::peer::{AnswerTimes, Breaker, Learned};
 use super::shape::Shape;
 use super::spot::SpotTerms;
 use super::target::Target;
+use crate::admission::Release;
 use crate::catalogue::{Catalogue, Listing, PoolTerms, Reclaimable, Room};
 use consensus_base::time::Monotonic;
 use cpi::dictionary::Dictionary;
@@ -65,7 +66,7 @@ impl<'a> Wanted<'a> {
 
     /// The hourly list price of the variant with the allocated total `quantity`.
     pub(super) fn hour_micro(&self, quantity: &Quantity) -> u64 {
-        self.price.hour_micro(&self.class.per_server, &self.way.charged(quantity, self.class.volumes()))
+        self.price.hour_micro(&self.class.per_server, &self.way.charged(quantity, self.class.volumes))
     }
 }
 
@@ -76,6 +77,8 @@ pub struct Region {
     pub place: RegionPlace,
     /// Whether its membership is active.
     pub active: bool,
+    /// The release that its node runs.
+    pub release: Release,
     /// Round-trip time; `None` while disconnected.
     pub rtt_ms: Option<u32>,
     /// Its latest digest, minus the capacity of asks sent since. Copy-on-write.
@@ -96,7 +99,7 @@ pub struct Region {
     pub(super) excluded_pools: BTreeMap<String, String>,
     /// The artifacts last seen there.
     pub(super) contents: Contents,
-    /// `None` if the digest came from an older release.
+    /// `None` without a catalogue: before the first one arrives, and in simulations that share bare digests.
     pub(super) listed: Option<Box<Listed>>,
     /// Whether it has published pages that are not here yet.
     pub(super) is_fetching: bool,
@@ -109,10 +112,11 @@ pub struct Region {
 }
 
 impl Region {
-    pub(super) fn new(place: RegionPlace, active: bool) -> Self {
+    pub(super) fn new(place: RegionPlace, active: bool, release: Release) -> Self {
         Self {
             place,
             active,
+            release,
             rtt_ms: None,
             digest: None,
             digest_at: Monotonic::default(),
@@ -152,7 +156,7 @@ impl Region {
         true
     }
 
-    /// Its catalogue, unless it runs an older release.
+    /// Its catalogue, if that has arrived.
     pub fn catalogue(&self) -> Option<&Arc<Catalogue>> {
         self.listed.as_ref().map(|listed| &listed.catalogue)
     }
@@ -196,11 +200,6 @@ impl Region {
         each.chip_milli == 0 && class.per_server.chip_milli > 0 && self.terms(pool).is_some_and(|it| it.requires_chips)
     }
 
-    /// Whether its capacity came in the digest of a release before 0.3.0.
-    pub fn lacks_catalogue(&self) -> bool {
-        self.digest.is_some() && self.listed.is_none()
-    }
-
     /// A pool's position in the digest. The index is checked, because callers can replace the digest.
     fn position(&self, name: &str) -> Option<usize> {
         let pools = &self.digest.as_ref()?.pools;
@@ -217,7 +216,7 @@ impl Region {
         self.listed.as_ref().map_or(&[][..], |listed| &listed.best_classes[..])
     }
 
-    /// Those of `features` that a pool is known to lack. An older release reports only whether it has any.
+    /// Those of `features` that a pool is known to lack. A bare digest shows only whether it has any.
     pub(super) fn missing_features(
         &self,
         pool: &PoolDigest,
@@ -226,7 +225,7 @@ impl Region {
     ) -> JobFeatures {
         let sells_spot = features.contains(JobFeatures::SPOT) && self.spot_terms(&pool.name).is_some();
         let features = if sells_spot { features.without(JobFeatures::SPOT) } else { features };
-        if features == JobFeatures::NONE || !class.has_job_features() {
+        if features == JobFeatures::NONE || !class.has_job_features {
             return features;
         }
         let entry = self.listed.as_ref().and_then(|it| it.catalogue.pools.get(*it.positions.get(&pool.name)?));
@@ -236,7 +235,7 @@ impl Region {
         })
     }
 
-    /// A pool's default image and architecture, unless its region runs an older release.
+    /// A pool's default image and architecture, if its region's catalogue has arrived.
     pub(super) fn software(&self, pool: &str) -> Option<&crate::catalogue::software::PoolSoftware> {
         let listed = self.listed.as_ref()?;
         Some(&listed.catalogue.pools.get(*listed.positions.get(pool)?)?.details.software)
@@ -249,11 +248,7 @@ impl Region {
             return Some("its new catalogue has not arrived yet");
         }
         let needs_identifiers = filter.is_some() || prefix.is_some();
-        let Some(listed) = &self.listed else {
-            let is_cut = digest.may_lack_pools() || (needs_identifiers && digest.may_lack_identifiers());
-            return is_cut
-                .then_some("its release cannot report all its pools and identifiers; its node needs an upgrade");
-        };
+        let listed = self.listed.as_ref()?;
         let is_awaited = needs_identifiers
             && listed.catalogue.pools.iter().zip(&digest.pools).any(|(entry, pool)| {
                 let would_match = |cpi: Cpi| {
@@ -270,7 +265,7 @@ impl Region {
 
     /// The lead time of the target's pool, if it is a manual one.
     pub fn ready_in_ms(&self, target: &Target) -> Option<u64> {
-        self.pool(&target.pool)?.ready_in_ms()
+        self.pool(&target.pool)?.ready_in_ms
     }
 
     /// Whether an identifier of the pool begins with `prefix`.

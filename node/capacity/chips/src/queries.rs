@@ -12,7 +12,6 @@ use node_api::identifiers::{IdentifierView, ResolvedView};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::TaskView;
-use node_http::ports::Selector;
 use node_mesh::CallError;
 use node_registry::chips::{ChipResolver, parent_keys};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,13 +23,7 @@ fn internal(error: impl std::fmt::Display) -> ApiError {
 impl Chips {
     fn unanswered(&self, member: MemberId, error: &CallError) -> ApiError {
         let region = self.parts.members.region(member);
-        match error {
-            CallError::Unsupported { .. } => {
-                let detail = format!("{region} runs a release before 0.5.0, which does not report single chips");
-                ApiError::new(Code::Conflict, detail).hint("Ask its operator to upgrade.")
-            }
-            _ => ApiError::new(Code::Unavailable, format!("{region} owns the chips, and did not respond: {error}")),
-        }
+        ApiError::new(Code::Unavailable, format!("{region} owns the chips, and did not respond: {error}"))
     }
 
     fn refused(&self, member: MemberId, refusal: Refusal) -> ApiError {
@@ -55,8 +48,7 @@ impl Chips {
     /// The owner of a chip, and the registry's entry of its pool. That may be retired: the owner then names the chip's
     /// successor.
     pub(crate) fn parent_of(&self, chip: &Cpi) -> Result<(MemberId, ResolvedView), ApiError> {
-        let entries =
-            parent_keys(chip).filter_map(|key| self.parts.identifiers.resolve(&Selector::Key(key), None).ok());
+        let entries = parent_keys(chip).filter_map(|key| self.parts.identifiers.resolve(key, None).ok());
         let Some(parent) = entries.min_by_key(|entry| entry.identifier.state != "active") else {
             let key = chip.stable_key();
             return Err(ApiError::new(Code::NotFound, format!("neither chip {key} nor its pool is registered")));

@@ -13,13 +13,11 @@ use consensus_billing::period::Calendar;
 use consensus_billing::receipt::Message;
 use consensus_billing::statement::Party;
 use consensus_billing::{Billing, Commit, Config, DAY_MS, Identity, Observation, SettleError, SettlementConfig};
-use consensus_core::capability::MONTHLY_EGRESS;
 use consensus_core::negotiation::Attempt;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
 use node_api::access::DEFAULT_PROJECT;
 use node_api::time::read;
-use node_config::NodeConfig;
 use node_membership::known::KnownMembers;
 use node_mesh::{MeshHandle, StreamClass};
 use node_storage::gate::{self, Action};
@@ -45,7 +43,7 @@ pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 /// The dependencies of billing.
 pub struct BillingParts<'a> {
     /// The node's configuration.
-    pub config: &'a NodeConfig,
+    pub config: &'a node_config::Config,
     /// This member, its federation and its key.
     pub identity: Identity,
     /// The queue that placement and the mesh fill.
@@ -96,7 +94,7 @@ pub(crate) struct DriverParts {
 
 pub(crate) fn start_driver(
     parts: DriverParts,
-    config: &NodeConfig,
+    config: &node_config::Config,
     metrics: &Metrics,
     stop: CancellationToken,
 ) -> (Accounts, impl Future<Output = ()> + use<>) {
@@ -165,7 +163,7 @@ pub(crate) fn start_driver(
     (accounts, async move { ((), ()) = tokio::join!(run, index::build(indexed, &index_stop)) })
 }
 
-fn settlement_config(config: &NodeConfig) -> SettlementConfig {
+fn settlement_config(config: &node_config::Config) -> SettlementConfig {
     let section = config.billing.clone();
     let ppm = |percent: f64| (percent * 10_000.0).round() as u32;
     SettlementConfig {
@@ -286,10 +284,6 @@ impl Driver {
             Input::Noted(_, fact) => self.billing.note(fact),
             Input::Sold(run, sold_as) => self.unsent.products.push((run, sold_as)),
             Input::Frame(from, frame) => {
-                if let Some(capabilities) = self.mesh.capabilities(from) {
-                    self.billing.note_monthly_egress(from, capabilities.has(MONTHLY_EGRESS));
-                }
-
                 let members = self.members.load();
                 // Suspended members still settle their runs.
                 let owns = |member, key: &[u8; 32]| {

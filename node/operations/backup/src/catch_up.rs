@@ -15,7 +15,7 @@ use cpi::ids::MemberId;
 use ed25519_dalek::SigningKey;
 use futures::future::join_all;
 use node_billing::{Accounts, Bookings, Recovered};
-use node_mesh::{CallError, MeshHandle, StreamClass};
+use node_mesh::{MeshHandle, StreamClass};
 use node_storage::restore;
 use node_storage::restore::Restore;
 use node_tasks::negotiation::TaskReadModel;
@@ -51,14 +51,14 @@ pub struct CatchUp {
 }
 
 impl CatchUp {
-    /// Fetches and merges the tasks of the members that respond. Call it before placement starts.
-    pub async fn start(records: Records, mesh: MeshHandle, key: SigningKey) -> Result<Self, Failure> {
-        Self::start_in(None, records, mesh, key).await
+    /// Fetches and merges the tasks of the members that respond. It first merges the escrow, so call it before
+    /// placement starts and before any feature has read its rows.
+    pub async fn start(None, records, mesh, key).await
     }
 
     /// Like [`Self::start`]. With the data folder, it first merges the escrow, so no feature may have read its rows.
     pub async fn start_in(
-        data_dir: Option<PathBuf>,
+        data_dir: PathBuf,
         records: Records,
         mesh: MeshHandle,
         key: SigningKey,
@@ -76,9 +76,11 @@ impl CatchUp {
 
         let shared = &this;
         let fetch = |member| async move {
-            while shared.fetch_tasks(member, false).await.is_err_and(|error| shared.note(member, &error))
-                && began.elapsed() < START_WAIT.0
-            {
+            while let Err(error) = shared.fetch_tasks(member, false).await {
+                shared.note_failure(member, &error);
+                if began.elapsed() >= START_WAIT.0 {
+                    break;
+                }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         };
@@ -137,10 +139,8 @@ impl CatchUp {
 
     /// Merges the escrow if a member returns it. Version numbers are skipped in any case, because some may have been issued
     /// while no holder could be reached.
-    async fn merge_escrow(&self, data_dir: Option<PathBuf>) -> Result<(), Failure> {
-        match data_dir.filter(|_| self.awaits_escrow()) {
-            None => self.give_up_escrow()?,
-            Some(data_dir) => {
+    async fn merge_escrow(&self, data_dir: PathBuf) -> Result<(), Failure> {
+        if self.awaits_escrow() {
                 let search = self.search_at_start().await?;
                 if let Some(deposit) = search.newest {
                     let tasks = self.tasks.clone();
@@ -156,7 +156,8 @@ impl CatchUp {
                         report.tasks += merged;
                     });
                 }
-            }
+        } else {
+            self.give_up_escrow()?;
         }
 
         let records = self.tasks.records();
@@ -213,7 +214,10 @@ impl CatchUp {
             let steps: Vec<_> =
                 members.iter().map(|member| self.step(*member, accounts.as_ref(), &bookings, &registry)).collect();
             for (member, result) in members.iter().copied().zip(join_all(steps).await) {
-                if !(result.is_err_and(|error| self.note(member, &error)) && self.mesh.is_connected(member)) {
+                if let Err(error) = &result {
+                    self.note_failure(member, error);
+                }
+                if result.is_ok() || !self.mesh.is_connected(member) {
                     failing.remove(&member);
                 } else if failing.entry(member).or_insert_with(Instant::now).elapsed() > FAILING_MAX {
                     self.update_source(member, |source| source.state = RestoreState::Failed);
@@ -286,14 +290,8 @@ impl CatchUp {
         Ok(())
     }
 
-    /// Records a failure, and returns whether another attempt may succeed.
-    fn note(&self, member: MemberId, error: &Failure) -> bool {
-        let is_old = matches!(error.downcast_ref(), Some(CallError::Unsupported { .. }));
-        self.update_source(member, |source| {
-            source.error = Some(error.to_string());
-            source.state = if is_old { RestoreState::Unsupported } else { source.state };
-        });
-        !is_old
+    fn note_failure(&self, member: MemberId, error: &Failure) {
+        self.update_source(member, |source| source.error = Some(error.to_string()));
     }
 
     /// Follows the roster, and returns the members whose state is `last` or an earlier one.

@@ -71,8 +71,6 @@ enum SyncError {
     Unanswered(Reason),
 }
 
-type DeletionGuard = Box<dyn Fn(&str, &str) -> Result<(), ApiError> + Send + Sync>;
-
 /// The service. Clones share it.
 #[derive(Clone)]
 pub struct Volumes {
@@ -81,7 +79,6 @@ pub struct Volumes {
     turns: Arc<Turns>,
     /// Held from the check of a name or a quota until the volume that passed it is stored.
     admitting: Arc<Mutex<()>>,
-    pub(crate) deletion_guard: Arc<std::sync::OnceLock<DeletionGuard>>,
 }
 
 fn invalid(field: &str, message: impl Into<String>) -> ApiError {
@@ -114,13 +111,7 @@ impl Volumes {
         parts.mesh.serve(DELETE, Arc::clone(&hosting), |hosting, from, (id, age_ms): (TaskId, u64)| async move {
             Ok(hosting.delete_at(Some(from), id, Timestamp(now().0.saturating_sub(age_ms))).await)
         });
-        let volumes = Self {
-            parts,
-            hosting,
-            turns: Arc::new(Turns::new()),
-            admitting: Arc::default(),
-            deletion_guard: Arc::default(),
-        };
+        let volumes = Self { parts, hosting, turns: Arc::new(Turns::new()), admitting: Arc::default() };
         let (service, mut ticks) = (volumes.clone(), Ticks::delayed(MAINTAIN_EVERY, stop));
         let maintain = async move {
             let mut is_first = true;
@@ -402,11 +393,6 @@ impl Volumes {
         Ok(self.view(&key, &owned))
     }
 
-    /// Lets `guard` refuse a user's deletion of a volume, given its project and name. Only the first call counts.
-    pub fn guard_deletions(&self, guard: impl Fn(&str, &str) -> Result<(), ApiError> + Send + Sync + 'static) {
-        let _ = self.deletion_guard.set(Box::new(guard));
-    }
-
     /// Deletes a volume and its files, unless a run uses it.
     pub async fn delete(&self, project: &str, name: &str) -> Result<(), ApiError> {
         let key = (project.to_owned(), name.to_owned());
@@ -464,26 +450,20 @@ impl Volumes {
         self.parts.mesh.call(MANAGE, member, request).await.map_err(|error| self.no_response(member, &error))
     }
 
-    /// Sends a deletion that was made at `at`. A region of release 0.3.0 counts it from its arrival.
+    /// Sends a deletion that was made at `at`. The time since then is not charged.
     async fn send_deletion(&self, owned: &Owned, at: Timestamp) -> Result<Result<Status, Reason>, Reason> {
-        match self.parts.mesh.call(DELETE, owned.member, &(owned.id, now().0.saturating_sub(at.0))).await {
-            Err(CallError::Unsupported { .. }) => self.call(owned.member, &Request::Delete(owned.id)).await,
-            response => response.map_err(|error| self.no_response(owned.member, &error)),
-        }
+        let age_ms = now().0.saturating_sub(at.0);
+        let response = self.parts.mesh.call(DELETE, owned.member, &(owned.id, age_ms)).await;
+        response.map_err(|error| self.no_response(owned.member, &error))
     }
 
     fn no_response(&self, member: MemberId, error: &CallError) -> Reason {
         let region = self.parts.members.region(member);
-        match error {
-            CallError::Unsupported { .. } => {
-                Reason::new(ReasonCode::BackendUnsupported, format!("the release of {region} has no lasting volumes"))
-            }
-            _ => Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})")),
-        }
+        Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})"))
     }
 
-    /// Asks for the period that an unanswered creation or growth may have begun. A host of release 0.3.0 reports no
-    /// ended periods, and billing never countersigns a period that it does not know.
+    /// Asks for the period that an unanswered creation or growth may have begun. The host forgets it with the
+    /// volume, and billing never countersigns a period that it does not know.
     async fn learn_missed_period(&self, owned: &mut Owned, order: &Order, asked_at: Timestamp) {
         let size_bytes = owned.status.size_bytes;
         let is_unconfirmed = owned.status.state == VolumeState::Creating || owned.wanted_bytes > size_bytes;

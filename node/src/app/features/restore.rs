@@ -50,14 +50,13 @@ pub(super) async fn tasks(app: &mut App) -> anyhow::Result<()> {
     let dictionary: DictionaryService = app.get()?;
     TaskRecords::new(app.records.clone()).serve_copies(&app.mesh, move || dictionary.current());
     let key = app.identity.signing_key().clone();
-    let catch_up =
-        CatchUp::start_in(Some(app.config.data.dir.clone()), app.records.clone(), app.mesh.clone(), key).await;
+    let catch_up = CatchUp::start(app.config.data.dir.clone(), app.records.clone(), app.mesh.clone(), key).await;
     app.provide(catch_up.map_err(anyhow::Error::from_boxed).context("catching up after the restore")?);
     Ok(())
 }
 
 pub(super) async fn inputs(app: &mut App) -> anyhow::Result<()> {
-    let tasks = app.placement()?.tasks.service();
+    let tasks = app.placement()?.tasks.clone();
     tasks.serve_restored_origins();
     background::spawn_finite("restore_inputs", app.stop.clone().run_until_cancelled_owned(tasks.recover_inputs()));
     Ok(())

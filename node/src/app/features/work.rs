@@ -11,8 +11,9 @@ use node_artifacts::projects::ProjectArtifacts;
 use node_billing::Inbox;
 use node_billing::budgets::StoredBudgets;
 use node_billing::tariffs::StoredTariffs;
-use node_config::internal::Config;
+use node_config::Config;
 use node_guests::{Guests, Trace};
+use node_http::task_lookup::TaskLookup;
 use node_http::ticket::TicketAuthority;
 use node_membership::roster::Members;
 use node_registry::dictionary::DictionaryService;
@@ -33,13 +34,13 @@ const PLANNED_STOP: (&str, Duration) = ("CAUSEWAY_PLANNED_STOP", Duration::from_
 
 /// Starts placement under the stored policy, tariffs and budgets. Billing and the tracer observe it from its first run.
 pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
-    let policy = StoredPolicy::load(&app.records, &app.config.released()).context("reading the scheduling policy")?;
+    let policy = StoredPolicy::load(&app.records, &app.config).context("reading the scheduling policy")?;
     let policy = app.provide(policy);
     let config = Config { negotiation: policy.config().negotiation, ..app.config.clone() };
 
     let dictionary: DictionaryService = app.get()?;
     let parts = PlacementParts {
-        config: config.released(),
+        config,
         me: app.me,
         federation: app.membership.federation,
         signing_key: Arc::new(app.identity.signing_key().clone()),
@@ -60,14 +61,14 @@ pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
     let funds = budgets.funds();
     app.stored_billing = Some((tariffs, budgets));
     let mut observers = Vec::from_iter(app.config.billing.enabled.then_some(inbox as Arc<dyn RunObserver>));
-    if let Some((tracer, exporter)) = Tracer::open(&app.config.released(), &app.metrics, app.stop.clone()) {
+    if let Some((tracer, exporter)) = Tracer::open(&app.config, &app.metrics, app.stop.clone()) {
         background::spawn("trace_export", exporter);
         observers.push(app.provide::<Arc<Tracer>>(tracer));
     }
     let trace = Arc::new(Trace::new(app.me, app.records.clone()));
     observers.push(trace.clone());
 
-    let placement = Placement::start_observed(parts, &config, Some(Arc::new(observers)), settings).await;
+    let placement = Placement::start(parts, Some(Arc::new(observers)), settings).await;
     let placement = app.provide(Arc::new(placement.context("starting task placement and execution")?));
     metrics::watch(&app.metrics, &placement.negotiation, &app.tasks, app.stop.clone());
     placement.negotiation.update(move |machine, _| machine.set_funds(funds)).await?;
@@ -81,9 +82,9 @@ pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
     placement.logs.clone().serve_peers(&app.mesh);
     node_runs::logs::ranks::serve(&placement.logs, &app.mesh);
     node_runs::usage::serve(&placement.logs, &app.mesh);
-    background::spawn("usage", placement.tasks.service().keep_usage_sampled(app.stop.clone()));
-    app.services.tasks = Some(placement.tasks.clone());
-    app.provide(placement.tasks.service());
+    background::spawn("usage", placement.tasks.clone().keep_usage_sampled(app.stop.clone()));
+    app.provide::<Arc<dyn TaskLookup>>(placement.tasks.clone());
+    app.provide(placement.tasks.clone());
     let negotiation = app.provide(placement.negotiation.clone());
     app.ready_if(PlacementReady(negotiation));
     Ok(())
@@ -103,14 +104,11 @@ pub(super) async fn secrets_and_checkpoints(app: &mut App) -> anyhow::Result<()>
 pub(super) async fn artifacts(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     node_artifacts::metrics::watch(&app.metrics, &placement.artifacts);
-    placement.tasks.service().serve_evictions();
     app.late.bulk.set(placement.bulk.clone());
-    app.services.artifacts = Some(placement.artifacts.clone());
+    app.provide(placement.artifacts.clone());
 
-    let registry = app.registry.clone();
-    let ring_version = move || registry.reader().summary().map_or(0, |summary| summary.ring_version);
     let uploads = ProjectArtifacts::new(placement.artifacts.store.clone(), app.records.clone());
-    let uploads = app.provide(uploads.in_federation(ring_version));
+    let uploads = app.provide(uploads);
     background::every("upload_owners", storage::COLLECT_EVERY, &app.stop, uploads, storage::prune_uploads);
     Ok(())
 }
@@ -119,8 +117,8 @@ pub(super) async fn datasets(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     let (datasets, backends) = placement.datasets.clone();
     app.provide(backends);
-    node_tasks::copies::watch(placement.tasks.service(), app.get()?, &app.stop);
-    app.provide(datasets).start(&placement.tasks.service());
+    node_tasks::copies::watch(placement.tasks.clone(), app.get()?, &app.stop);
+    app.provide(datasets).start(&placement.tasks);
     Ok(())
 }
 
@@ -147,15 +145,14 @@ pub(super) async fn tickets(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn foreign_reads(app: &mut App) -> anyhow::Result<()> {
-    let log = app.services.audit.clone().context("the audit log is not open")?;
-    app.placement()?.tasks.service().report_reads(log, &app.stop);
+    let log = app.get()?;
+    app.placement()?.tasks.report_reads(log, &app.stop);
     Ok(())
 }
 
 pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
-    let (members, runs, audit) =
-        (placement.members.clone(), placement.logs.as_ref().clone(), app.services.audit.clone());
+    let (members, runs, audit) = (placement.members.clone(), placement.logs.as_ref().clone(), app.get().ok());
     let provider =
         node_streams::Provider::start(&app.mesh, members.clone(), runs, app.get()?, app.records.clone(), audit);
     let provider = app.provide(provider.context("reading the pools that refuse exec")?);
@@ -178,14 +175,14 @@ pub(super) async fn gateway(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn workspaces(app: &mut App) -> anyhow::Result<()> {
-    let (records, tasks) = (app.records.clone(), app.placement()?.tasks.service());
+    let (records, tasks) = (app.records.clone(), app.placement()?.tasks.clone());
     let workspaces = node_workspaces::Workspaces::open(records, tasks, app.get()?, app.get()?, &app.stop);
     app.provide(workspaces);
     Ok(())
 }
 
 pub(super) async fn services(app: &mut App) -> anyhow::Result<()> {
-    let (records, tasks) = (app.records.clone(), app.placement()?.tasks.service());
+    let (records, tasks) = (app.records.clone(), app.placement()?.tasks.clone());
     let services = node_services::Services::open(records, tasks, app.get()?, &app.metrics, &app.stop).await;
     app.provide(services.context("reading the services")?);
     Ok(())
@@ -201,7 +198,7 @@ pub(super) async fn quotas(app: &mut App) -> anyhow::Result<()> {
 
 pub(super) async fn expelled_origins(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
-    let state = (placement.tasks.service(), placement.negotiation.clone(), app.get::<Members>()?);
+    let state = (placement.tasks.clone(), placement.negotiation.clone(), app.get::<Members>()?);
     let period = Duration::from_secs(5);
 
     background::every("expelled_origins", period, &app.stop, state, |(tasks, negotiation, members)| async move {

@@ -5,7 +5,6 @@
 use super::Origin;
 use super::task::{Phase, Task};
 use crate::admission::Quote;
-use crate::capability::EXTENSIONS;
 use crate::extension::tags;
 use crate::negotiation::cause::Canceller;
 use crate::negotiation::ceiling::{CeilingChange, MINOR_MICRO, Shortfall, TaskSpending};
@@ -354,13 +353,13 @@ impl Negotiator {
         }
     }
 
-    /// Changes the ceiling of one of this region's tasks. If `holder` has adopted it, the change may be lost, and a
-    /// holder of an earlier release ignores it. Repeating it is harmless.
+    /// Changes the ceiling of one of this region's tasks. If `holder` has adopted it, the change may be lost.
+    /// Repeating it is harmless.
     pub fn change_ceiling(&mut self, now: Now, task: TaskId, holder: MemberId, change: CeilingChange) {
         let me = self.me();
         if self.origin.has(task) {
             self.origin.change_ceiling(now, me, task, change, &mut self.out);
-        } else if holder != me && self.out.supports(holder, EXTENSIONS) {
+        } else if holder != me {
             self.out.notify(holder, tags::CEILING_CHANGE, &(task, change));
         }
         self.settle(now);

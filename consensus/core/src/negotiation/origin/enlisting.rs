@@ -9,7 +9,6 @@ use super::prediction::Kinship;
 use super::projects::{Projects, size_range};
 use super::queueing::places;
 use super::task::{Phase, Task};
-use crate::capability::CALENDAR;
 use crate::extension::{Extended, tags};
 use crate::negotiation::counter::Counter;
 use crate::negotiation::features::ask_message;
@@ -82,11 +81,11 @@ impl Queued {
     }
 
     /// Records a region's response to a listing.
-    pub fn note_decline(&mut self, now: Monotonic, from: MemberId, counter: Option<&Counter>, out: &Outbox) {
+    pub fn note_decline(&mut self, now: Monotonic, from: MemberId, counter: Option<&Counter>) {
         let listing = self.listings.iter_mut().find(|listing| listing.member == from);
         if let (Some(listing), Some(Counter::Later { low_ms, high_ms, .. })) = (listing, counter) {
             listing.start = (*high_ms > 0).then(|| now.plus_ms(low_ms.saturating_mul(2).min(*high_ms)));
-            listing.is_confirmed = out.supports(from, CALENDAR);
+            listing.is_confirmed = true;
         }
     }
 
@@ -127,18 +126,15 @@ impl Task {
 }
 
 impl QueueTerms {
-    /// Sends an ask, with these terms if the region has a calendar.
+    /// Sends an ask, with these terms.
     pub(super) fn send(&self, to: MemberId, mut ask: Extended<Message>, out: &mut Outbox) {
-        if out.supports(to, CALENDAR) {
-            ask.extensions.set(tags::QUEUE_TERMS, self);
-        }
+        ask.extensions.set(tags::QUEUE_TERMS, self);
         out.send(to, ask);
     }
 }
 
 impl Origin {
-    /// Lists a task in the regions that are `full`, or renews its listings. Regions without a calendar only estimate
-    /// its start.
+    /// Lists a task in the regions that are `full`, or renews its listings.
     pub(super) fn enlist(&mut self, now: Now, id: TaskId, full: &[MemberId], out: &mut Outbox) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         // Even a request for a quote would end an overdue run, and its region has no room for another.
@@ -174,11 +170,11 @@ impl Origin {
         regions.truncate(regions_at(position));
         let home = keeper.or_else(|| queue.home(now.mono, id, &regions));
         for member in regions {
-            let (reserves, has_calendar) = (Some(member) == home, out.supports(member, CALENDAR));
+            let reserves = Some(member) == home;
             let before = task.queue.listings.iter().copied().find(|listing| listing.member == member);
             let is_current = |it: Listing| {
                 let every_ms = if it.is_confirmed { backoff_ms * LISTED_BACKOFF / 2 } else { INQUIRE_EVERY_MS };
-                now.mono.since_ms(it.at) < every_ms && (it.reserves == reserves || !has_calendar)
+                now.mono.since_ms(it.at) < every_ms && it.reserves == reserves
             };
             let Some(region) = self.directory.get(member).filter(|_| !before.is_some_and(is_current)) else { continue };
             let targets = places(region, task, self.directory.dictionary());
@@ -213,9 +209,7 @@ impl Origin {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let Some(work) = task.queue.work.take() else { return };
         for listing in std::mem::take(&mut task.queue.listings) {
-            if out.supports(listing.member, CALENDAR) {
-                out.notify(listing.member, tags::WITHDRAWN, &id);
-            }
+            out.notify(listing.member, tags::WITHDRAWN, &id);
         }
         let keys = task.keys(work);
         let Some(orders) = self.waitlists.0.get_mut(&task.charge.project) else { return };

@@ -150,7 +150,7 @@ impl Origin {
             return;
         };
         task.note_start(now.mono, from, decline.counter.as_ref(), cause, &mut self.hindsight);
-        task.queue.note_decline(now.mono, from, decline.counter.as_ref(), out);
+        task.queue.note_decline(now.mono, from, decline.counter.as_ref());
         task.note_lack(from, &self.directory.name(from), &decline.reason);
         if matches!(task.phase, Phase::Waiting) {
             task.show_decline(now, self.me, from, &decline, out);

@@ -21,7 +21,7 @@ impl Origin {
     /// Extends an expired lease while its run is worth waiting for. With `on_partition: finish`, that is for ever.
     pub(super) fn extend_for_outage(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
         let lease_ms = self.config.lease_ttl_ms;
-        let wait_ms_max = if self.tolerates_outages { self.config.provider.frozen_ms_max } else { 0 };
+        let wait_ms_max = self.config.provider.frozen_ms_max;
         let Some(task) = self.tasks.get_mut(&id).filter(|task| !task.is_stopping()) else { return };
         let planned_ms = task.planned_stop().map_or(0, |stop| stop.for_ms);
         let (Phase::Bound(bound), Some(binding)) = (&mut task.phase, &task.custody.binding) else { return };
@@ -45,7 +45,7 @@ impl Origin {
 
     /// Schedules another fetch of an ended run's results, while they are worth waiting for. Returns false otherwise.
     pub(super) fn wait_for_results(&mut self, now: Now, id: TaskId, out: &mut Outbox) -> bool {
-        let Some(task) = self.tasks.get_mut(&id).filter(|_| self.tolerates_outages) else { return false };
+        let Some(task) = self.tasks.get_mut(&id) else { return false };
         let planned_ms = task.planned_stop().map_or(0, |stop| stop.for_ms);
         let Phase::Collecting(bound, outcome) = &mut task.phase else { return false };
         let waited_ms = u64::from(bound.fetches_failed.saturating_sub(super::running::FETCHES_MAX)) * FETCH_EVERY_MS;
@@ -83,6 +83,37 @@ impl Origin {
             }
         }
         runs
+    }
+
+    /// Waits for the runs of a provider that has yet to be upgraded. Returns those that are to be stopped.
+    pub(crate) fn wait_for_late(&mut self, now: Now, provider: MemberId, out: &mut Outbox) -> Vec<Attempt> {
+        // No incarnation has this number, so the provider's first renewal ends the stop.
+        let stop = PlannedStop { incarnation: u64::MAX, for_ms: self.config.provider.frozen_ms_max };
+        self.provider_stops(now, provider, stop, out);
+
+        let mut cancelled = Vec::new();
+        for id in self.by_provider.get(&provider).into_iter().flatten() {
+            let Some(task) = self.tasks.get_mut(id) else { continue };
+            let is_stopping = task.is_stopping();
+            let Phase::Bound(bound) = &mut task.phase else { continue };
+
+            // A cancelled run is waited for too, because only its provider's report says what is owed for it.
+            bound.lease_until = bound.lease_until.max(now.mono.plus_ms(self.config.lease_ttl_ms));
+            if is_stopping {
+                cancelled.push(Attempt { task: *id, fence: bound.fence });
+            }
+
+            if task.shown.replace(ReasonCode::PeerUnreachable) != Some(ReasonCode::PeerUnreachable) {
+                let region = self.directory.name(provider);
+                let detail = format!("{region} has yet to be upgraded; it keeps the run, and reports on it afterwards");
+                let reason = Some(Reason::new(ReasonCode::PeerUnreachable, detail));
+                let actor = Actor::Origin(self.me);
+                let state = task.state;
+                task.record_event(now, actor, EventKind::Waiting, state, reason, Some(provider), None, String::new());
+                out.persist(task.take_records());
+            }
+        }
+        cancelled
     }
 
     pub(crate) fn note_checkpoint(&mut self, now: Now, run: Attempt) {

@@ -2,7 +2,6 @@
 
 use super::Provider;
 use super::lease::Lease;
-use crate::capability;
 use crate::extension::tags;
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::directory::Directory;
@@ -117,20 +116,13 @@ impl Provider {
     }
 
     /// Extends the leases of the runs that their holder waits for during this node's stop.
-    pub(crate) fn stop_noted(&mut self, now: Now, holder: MemberId, mut noted: StopNoted, out: &mut Outbox) {
+    pub(crate) fn stop_noted(&mut self, now: Now, holder: MemberId, noted: StopNoted, out: &mut Outbox) {
         let own = self.absences.own.as_mut().filter(|_| noted.stop.incarnation == self.incarnation);
         let Some(stop) = own else { return };
         stop.awaited.remove(&holder);
         stop.responded.insert(holder);
 
         let until = stop.announced.plus_ms(noted.stop.for_ms.min(self.config.provider.frozen_ms_max));
-        if holder == self.me {
-            // A custodian will adopt the task, and one of an older release would replace the run.
-            let waits = |member: &MemberId| out.supports(*member, capability::PLANNED_STOPS);
-            noted
-                .runs
-                .retain(|run| self.leases.get(run).is_some_and(|lease| lease.record.custodians.iter().all(waits)));
-        }
         self.extend(now, holder, noted.runs, until, out);
     }
 
@@ -148,6 +140,23 @@ impl Provider {
         });
         if !runs.is_empty() {
             out.run(RunOrder::Renew { runs, until });
+        }
+    }
+
+    /// Extends the leases whose holder is `late`, or needs a late custodian for its quorum.
+    pub(crate) fn extend_for_late(&mut self, now: Now, late: &BTreeSet<MemberId>, out: &mut Outbox) {
+        let mut by_holder: BTreeMap<MemberId, Vec<Attempt>> = BTreeMap::new();
+        for (run, lease) in &self.leases {
+            let record = &lease.record;
+            let late_custodians = record.custodians.iter().filter(|member| late.contains(member)).count();
+            if late.contains(&record.origin) || 2 * late_custodians > record.custodians.len() {
+                by_holder.entry(record.origin).or_default().push(*run);
+            }
+        }
+
+        let until = now.mono.plus_ms(self.config.provider.frozen_ms_max);
+        for (holder, runs) in by_holder {
+            self.extend(now, holder, runs, until, out);
         }
     }
 

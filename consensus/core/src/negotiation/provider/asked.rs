@@ -8,7 +8,6 @@ use super::lease::Lease;
 use super::leased::{LeasedTask, Terms};
 use super::{Due, Provider, Refusal, random_id, refuse};
 use crate::admission::{Guest, ReplicaGroup, RunProfile};
-use crate::capability::CONTINUATION;
 use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::amount::share_of;
@@ -54,7 +53,7 @@ impl<'a> AskFacts<'a> {
         let terms = extensions.get(tags::QUEUE_TERMS);
         let Some(document) = ask.document.as_deref().filter(|_| ask.mode == AskMode::CommitIf) else {
             return Self {
-                needs: JobNeeds::asked(ask, extensions),
+                needs: extensions.get(tags::JOB_NEEDS).unwrap_or_default(),
                 terms,
                 host: extensions.get(tags::VOLUME_HOST),
                 chips: extensions.get(tags::CONFINED_CHIPS).unwrap_or_default(),
@@ -86,10 +85,6 @@ fn checked_profile(need: &Need, document: &[u8], extensions: &Extensions) -> Res
         Ok(_) => Err(refuse(ReasonCode::InvalidTask, "the task document exceeds the requirements sent with it")),
         Err(error) => Err(refuse(ReasonCode::InvalidTask, format!("cannot parse the task document: {error}"))),
     }
-}
-
-fn can_continue(origin: MemberId, features: JobFeatures, out: &Outbox) -> bool {
-    features.contains(JobFeatures::CHECKPOINTS) && out.supports(origin, CONTINUATION)
 }
 
 fn offer_message(offer: Offer, charging: Option<&ChargingTerms>, spot: Option<SpotTerms>) -> Extended<Message> {
@@ -211,7 +206,7 @@ impl Provider {
             round: ask.round,
             at: now.wall,
             entry_points: if self.needs_commands() { EntryPoints::asked(&ask, needs) } else { EntryPoints::NONE },
-            can_continue: can_continue(from, JobFeatures(needs.features), out),
+            can_continue: JobFeatures(needs.features).contains(JobFeatures::CHECKPOINTS),
             claim: self
                 .claim(now, from, ask.task, &ask.need, terms.as_ref())
                 .on_host(host)
@@ -241,7 +236,7 @@ impl Provider {
                 return;
             }
         };
-        let charging = self.charging_terms(now.wall, from, &ask.need, &fit, out);
+        let charging = self.charging_terms(now.wall, &ask.need, &fit);
         let spot = fit.spot;
         match ask.mode {
             AskMode::Quote => {
@@ -354,7 +349,7 @@ impl Provider {
             }
         };
         let is_spot = profile.needs.features.contains(JobFeatures::SPOT);
-        let can_continue = can_continue(from, profile.needs.features, out);
+        let can_continue = profile.needs.features.contains(JobFeatures::CHECKPOINTS);
 
         // A hold is valid only for the need that was evaluated. A different need is checked as if there were no hold.
         let held =
@@ -404,7 +399,7 @@ impl Provider {
         match picked {
             Ok(fit) => {
                 let task = LeasedTask { document: award.document, custodians: award.custodians, profile };
-                let charging = self.charging_terms(now.wall, from, &award.need, &fit, out);
+                let charging = self.charging_terms(now.wall, &award.need, &fit);
                 self.commit_fit(&wanted.claim, attempt, &award.need, (fit, charging), task, rng, out);
             }
             Err(Refusal { reason: why, retry_ms, .. }) => {

@@ -2,7 +2,6 @@
 
 use super::Provider;
 use super::fitting::Fit;
-use crate::capability;
 use crate::extension::{Extensions, tags};
 use crate::negotiation::charging::{ChargingTerms, PERIODS_MAX};
 use crate::negotiation::message::Attempt;
@@ -40,19 +39,8 @@ impl Provider {
         lease.extensions.set(tags::STOP_DELAY, &(cancelled_at, arrived_at));
     }
 
-    /// The terms for `holder` of a run in `fit`. `None` if the run is free and has no declared chips, or the holder's
-    /// release does not know terms.
-    pub(super) fn charging_terms(
-        &self,
-        now: Timestamp,
-        holder: MemberId,
-        need: &Need,
-        fit: &Fit,
-        out: &Outbox,
-    ) -> Option<ChargingTerms> {
-        if !out.supports(holder, capability::CHARGING) {
-            return None;
-        }
+    /// The terms of a run in `fit`. `None` if the run is free and has no declared chips.
+    pub(super) fn charging_terms(&self, now: Timestamp, need: &Need, fit: &Fit) -> Option<ChargingTerms> {
         let pool = self.capacity.pool(fit.chance.slot.pool);
         let is_declared = fit.quantity.chip_milli > 0
             && self.details.get(&pool.name).is_some_and(|it| it.declared_chips.contains(fit.target.class.as_str()));
@@ -85,10 +73,4 @@ impl Provider {
         }
         (fit.price > 0 || egress > 0 || is_declared).then_some(terms)
     }
-}
-
-/// Whether the buyer may know charging terms. A custodian that holds its task may be of a later release than it is.
-pub(super) fn may_buyer_know_terms(custodians: &[MemberId], out: &Outbox) -> bool {
-    let origin = custodians.first().and_then(|origin| out.capabilities.get(origin));
-    origin.is_none_or(|known| known.has(capability::CHARGING))
 }

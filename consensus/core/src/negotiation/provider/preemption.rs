@@ -11,7 +11,6 @@
 use super::lease::Lease;
 use super::reclaim::Victims;
 use super::{Due, Provider};
-use crate::capability::EXTENSIONS;
 use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::capacity::{Seat, Slot};
@@ -292,7 +291,7 @@ impl Provider {
     }
 
     fn report_activity(&self, attempt: Attempt, text: String, extensions: Extensions, out: &mut Outbox) {
-        if let Some(holder) = self.holder_of(&attempt).filter(|holder| out.supports(*holder, EXTENSIONS)) {
+        if let Some(holder) = self.holder_of(&attempt) {
             out.send(holder, Extended::new(Message::Progress(attempt, Progress::Activity(text)), extensions));
         }
     }

@@ -107,6 +107,12 @@ pub(crate) fn check_region(
             format!("{} has {shortfall}", place.region)
         }));
     }
+    // The task can wait for the region's upgrade, so the reason is retryable.
+    if region.release < preferences.min_release {
+        return Err(refuse(request, Clause::Region, ReasonCode::PeerUnreachable, || {
+            format!("{} runs a release that is too old for this task; its node needs an upgrade", place.region)
+        }));
+    }
     Ok(())
 }
 
@@ -210,7 +216,7 @@ pub(crate) fn judge(
             position += 1;
         }
     }
-    if let Some(ranked) = best.as_mut().filter(|_| digest.pools.iter().any(|pool| pool.ready_in_ms().is_some())) {
+    if let Some(ranked) = best.as_mut().filter(|_| digest.pools.iter().any(|pool| pool.ready_in_ms.is_some())) {
         // The provider takes the first target that fits, so manual pools come last among the alternatives.
         ranked.targets[1..].sort_by_cached_key(|target| region.ready_in_ms(target));
     }
@@ -322,13 +328,13 @@ pub(crate) fn fit(
             unsupported(format_args!("{place}/{}", pool.name), missing)
         }));
     }
-    let volumes = class.volumes();
+    let volumes = class.volumes;
     if way.lacks_volumes(volumes) {
         return Err(refuse(request, Clause::Volumes, ReasonCode::BackendUnsupported, || {
             format!("{place}/{} does not provide volumes", pool.name)
         }));
     }
-    if way.lacks_gangs(class.gangs()) {
+    if way.lacks_gangs(class.gangs) {
         return Err(refuse(request, Clause::Payload, ReasonCode::BackendUnsupported, || {
             format!(
                 "{place}/{} does not support multi-server tasks (workers need `network = \"host\"` for them)",
@@ -336,7 +342,7 @@ pub(crate) fn fit(
             )
         }));
     }
-    if request.need.lacks_stop(class.stops_on_lapse()) {
+    if request.need.lacks_stop(class.stops_on_lapse) {
         return Err(refuse(request, Clause::Partition, ReasonCode::BackendUnsupported, || {
             format!("runs of {place}/{} do not stop by themselves when their lease expires", pool.name)
         }));

@@ -71,7 +71,7 @@ fn left_over_permille(class: &ClassDigest, chip_milli: u64) -> u32 {
         return 0;
     }
     if chip_milli < 1000 {
-        let tenths = (0..10u32).filter(|n| class.chip_parts & (1 << n) != 0).map(|n| u64::from(n) * 100);
+        let tenths = (0..10u32).filter(|n| class.chip_tenths & (1 << n) != 0).map(|n| u64::from(n) * 100);
         let tightest = tenths.filter(|free| *free >= chip_milli).min();
         return (tightest.unwrap_or(1000) - chip_milli) as u32;
     }
@@ -139,7 +139,7 @@ pub(crate) fn raw_terms(
     let Wanted { pool, class, .. } = wanted;
     let own = member == request.me;
     let scarce = busy_permille(&class.total(), &class.free);
-    let queued = pool.waiting().min(1000);
+    let queued = pool.waiting.min(1000);
     let rtt = if own { 0 } else { region.rtt_ms.unwrap_or(1000) };
     Terms {
         price: 0,

@@ -2,7 +2,6 @@
 
 use super::net::Net;
 use super::{submission, task, task_id};
-use crate::capability::Capabilities;
 use crate::negotiation::*;
 use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
@@ -36,9 +35,8 @@ impl PriceSchedule for DayAndNight {
 }
 
 /// Places a task of 90 days, and returns the terms of the lease and the origin's records.
-fn place(origin: Capabilities) -> (Net, Option<ChargingTerms>, Vec<ChargedRun>) {
+fn place() -> (Net, Option<ChargingTerms>, Vec<ChargedRun>) {
     let mut net = Net::of(&[(0, 0), (2, 0)], NegotiationConfig::default());
-    net.nodes[1].machine.as_mut().unwrap().set_capabilities(MemberId(1), origin);
     net.feed(1, Input::PriceSchedule("p".to_owned(), Some(Arc::new(DayAndNight))));
     net.gossip();
     let mut spec = task();
@@ -53,16 +51,10 @@ fn place(origin: Capabilities) -> (Net, Option<ChargingTerms>, Vec<ChargedRun>) 
 
 #[test]
 fn both_sides_store_every_period_of_ninety_days_and_the_offered_egress_price() {
-    let (_, terms, runs) = place(Capabilities::current());
+    let (_, terms, runs) = place();
     let terms = terms.unwrap();
     assert_eq!(runs.iter().map(|run| (&run.terms, run.binding.price_hour_micro)).collect::<Vec<_>>(), [(&terms, 900)]);
     let nights = terms.periods(900).filter(|(_, rate)| *rate == 300).map(|(period, _)| period.end);
     assert!((97..=99).contains(&nights.filter(|end| end % (2 * HALF_DAY_MS) == 0).count()));
     assert_eq!(terms.egress_gib_micro(), 50);
-}
-
-#[test]
-fn an_older_origin_gets_no_terms() {
-    let (_, terms, runs) = place(Capabilities::default());
-    assert_eq!((terms, runs), (None, Vec::new()));
 }

@@ -1,15 +1,24 @@
-//! Tests of digest exchange between two regions, over a real mesh with gossip disabled.
+//! Tests of the exchange of catalogues between two regions, over a real mesh.
 
 use super::*;
+use crate::pools::PoolService;
 use async_trait::async_trait;
-use consensus_base::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::negotiation::{Digest, DigestPace, Input, PoolDigest};
+use consensus_base::envelope::Federation;
+use consensus_base::time::Now;
+use consensus_core::negotiation::{DigestPace, Input};
+use consensus_core::negotiation::{NegotiationConfig, Negotiator, OwnPool};
+use consensus_store::Records;
+use cpi::dictionary::Dictionary;
 use cpi::identifier::Cpi;
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::{ComputeClass, Firmness, PriceList, RegionPlace};
+use cpi::resource::{PoolSpec, VolumePlace};
 use ed25519_dalek::SigningKey;
 use node_membership::known::{KnownMember, KnownMembers};
-use node_mesh::{Handlers, Mesh, MeshConfig, MeshHandle, MeshSettings, RosterEntry, StreamClass};
+use node_mesh::{Handlers, Mesh, MeshConfig, MeshHandle, MeshSettings, RosterEntry};
+use node_tasks::negotiation::testing::without_driver;
+use node_tasks::negotiation::{NegotiationHandle, TaskReadModel};
+use node_tasks::records::TaskRecords;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -44,38 +53,29 @@ fn identifier(capacity: u32) -> Cpi {
     Cpi::seal(&text).unwrap()
 }
 
-fn digest(member: u64, incarnation: u64) -> Digest {
-    let price =
-        PriceList { currency: "CNY".to_owned(), cpu_core_hour_micro: 1, memory_gib_hour_micro: 1, chip_hour_micro: 1 };
-    let pool = PoolDigest {
-        name: "main".into(),
+/// A negotiator that knows both members, and has one pool with an identifier.
+fn negotiator(member: u64, incarnation: u64) -> Negotiator {
+    let mut machine =
+        Negotiator::new(MemberId(member), incarnation, NegotiationConfig::default(), Dictionary::first(), 1);
+    for member in [1, 2] {
+        machine.handle(Now::default(), Input::Member { member: MemberId(member), place: place(member), active: true });
+    }
+
+    let spec = PoolSpec {
+        name: "main".to_owned(),
+        backend: "fake".to_owned(),
         class: ComputeClass::General,
+        identifiers: vec![identifier(1010).as_str().to_owned()],
+        classes: Vec::new(),
         firmness: Firmness::Held,
-        commands: true,
-        images: false,
-        price,
+        price: PriceList::default(),
         carbon_g_per_kwh: None,
         cordoned: false,
-        down: false,
-        queue: 0,
-        identifiers: vec![identifier(1010).stable_key()],
-        classes: Vec::new(),
     };
-    let member = MemberId(member);
-    Digest {
-        member,
-        incarnation,
-        sequence: 1,
-        ttl_ms: 0,
-        draining: false,
-        pools: vec![pool],
-        shapes: Vec::new(),
-        truncated: false,
-    }
-}
-
-fn sealed(signer: u64, digest: &Digest) -> Vec<u8> {
-    Envelope::seal(StatementKind::Digest, FEDERATION, &key(signer), 1, digest.to_bytes()).to_bytes()
+    let pool =
+        OwnPool { spec, commands: true, images: false, volumes: VolumePlace::None, gangs: false, stops_on_lapse: true };
+    machine.handle(Now::default(), Input::Pools(vec![pool]));
+    machine
 }
 
 struct InputRecorder(mpsc::UnboundedSender<Input>);
@@ -99,6 +99,8 @@ impl IdentifierLookup for Registry {
 struct Region {
     member: u64,
     mesh: MeshHandle,
+    negotiation: NegotiationHandle,
+    _folder: tempfile::TempDir,
     news: mpsc::UnboundedReceiver<Input>,
     /// Whether each peer is reachable, by the inputs read so far.
     reachable: BTreeMap<MemberId, bool>,
@@ -110,34 +112,36 @@ struct Region {
 impl Region {
     async fn start(member: u64, incarnation: u64) -> Self {
         let members = members();
-        let (gate, received) = gate(FEDERATION, members.clone());
-        // Without a gossip handler, the mesh ignores all gossip.
-        let mut handlers = Handlers::default();
-        handlers.frames.insert(StreamClass::Digests, gate.clone());
         let settings =
             MeshSettings { listen: vec!["/ip4/127.0.0.1/udp/0/quic-v1".to_owned()], ..MeshSettings::default() };
         let config = MeshConfig { me: MemberId(member), federation: FEDERATION, settings };
-        let mesh = Mesh::start(&[member as u8; 32], config, handlers).await.unwrap();
+        let mesh = Mesh::start(&[member as u8; 32], config, Handlers::default()).await.unwrap();
         let (inputs, news) = mpsc::unbounded_channel();
-        let (_, own) = watch::channel(Some(digest(member, incarnation)));
+        let machine = negotiator(member, incarnation);
+        let (_, own) = watch::channel(Some(machine.digest(1, 0)));
+        let folder = tempfile::tempdir().unwrap();
+        let read_model = TaskReadModel::new(TaskRecords::new(Records::open(folder.path()).unwrap()));
+        let (negotiation, serve) = without_driver(machine, read_model);
+        tokio::spawn(serve);
+        let pools = Arc::new(PoolService::new(MemberId(member), negotiation.clone(), members.clone()));
+
         let (applied, applied_out) = watch::channel(0);
         let (registry, stop) = (Arc::new(Registry::default()), CancellationToken::new());
-        start(DigestParts {
-            me: MemberId(member),
-            federation: FEDERATION,
-            signing_key: Arc::new(key(member)),
-            mesh: mesh.clone(),
-            members,
-            news: Arc::new(InputRecorder(inputs)),
-            own,
-            gate,
-            received,
-            identifiers: registry.clone(),
-            applied: applied_out,
-            pace: DigestPace { interval_ms: 200, ttl_ms: 30_000 },
-            stop: stop.clone(),
-        });
-        Self { member, mesh, news, reachable: BTreeMap::new(), registry, applied, stop }
+        start(
+            DigestParts {
+                me: MemberId(member),
+                mesh: mesh.clone(),
+                members,
+                news: Arc::new(InputRecorder(inputs)),
+                own,
+                identifiers: registry.clone(),
+                applied: applied_out,
+                pace: DigestPace { interval_ms: 200, ttl_ms: 30_000 },
+                stop: stop.clone(),
+            },
+            pools,
+        );
+        Self { member, mesh, negotiation, _folder: folder, news, reachable: BTreeMap::new(), registry, applied, stop }
     }
 
     fn entry(&self) -> RosterEntry {
@@ -166,9 +170,15 @@ impl Region {
             .unwrap_or_else(|_| panic!("r{} never received {what}", self.member))
     }
 
-    async fn expect_digest(&mut self, of: u64, incarnation: u64) {
-        let is_it = |d: &Digest| d.member == MemberId(of) && d.incarnation == incarnation;
-        self.expect_input("a digest", |input| matches!(input, Input::Digest(digest) if is_it(digest))).await;
+    async fn expect_digest(&self, of: u64, incarnation: u64) {
+        let known =
+            move |machine: &Negotiator| Some(machine.directory().get(MemberId(of))?.digest.as_ref()?.incarnation);
+        let arrived = async {
+            while self.negotiation.inspect(known).await.unwrap() != Some(incarnation) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(WAIT_TIMEOUT, arrived).await.expect("the catalogue arrives");
     }
 
     async fn stop(self) {
@@ -184,7 +194,7 @@ fn meet(one: &Region, two: &Region) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn digests_arrive_without_gossip_and_again_after_a_restart() {
+async fn catalogues_arrive_on_connecting_and_again_after_a_restart() {
     let mut one = Region::start(1, 1).await;
     for incarnation in 1..=3 {
         let mut two = Region::start(2, incarnation).await;
@@ -221,44 +231,4 @@ async fn identifiers_are_resent_when_they_change_in_the_registry() {
     }
     one.stop().await;
     two.stop().await;
-}
-
-#[tokio::test]
-async fn the_gate_distinguishes_new_known_and_invalid_digests() {
-    let (gate, mut received) = gate(FEDERATION, members());
-    let (first, later) = (digest(1, 4), Digest { sequence: 2, ..digest(1, 4) });
-    assert_eq!(gate.take(MemberId(1), &sealed(1, &first)), Judgement::New);
-    assert_eq!(gate.take(MemberId(1), &sealed(1, &first)), Judgement::Known);
-    assert_eq!(gate.take(MemberId(1), &sealed(1, &later)), Judgement::New);
-    assert_eq!(gate.take(MemberId(1), &sealed(1, &digest(1, 3))), Judgement::Known, "an older incarnation");
-    assert_eq!(gate.take(MemberId(2), &sealed(1, &digest(1, 9))), Judgement::Wrong, "the sender is not the author");
-    assert_eq!(
-        gate.take(MemberId(1), &sealed(2, &digest(1, 9))),
-        Judgement::NotYet,
-        "no key of member 1, as far as known"
-    );
-    let mut cut = sealed(1, &digest(1, 9));
-    cut.pop();
-    assert_eq!(gate.take(MemberId(1), &cut), Judgement::Wrong);
-    let mut changed = sealed(1, &digest(1, 9));
-    *changed.last_mut().unwrap() ^= 1;
-    assert_eq!(gate.take(MemberId(1), &changed), Judgement::Wrong);
-    assert_eq!(received.digests.recv().await, Some(first));
-    assert_eq!(received.digests.recv().await, Some(later));
-    assert!(received.digests.try_recv().is_err(), "nothing else passed");
-}
-
-#[test]
-fn only_enough_digests_are_forwarded_to_keep_them_from_expiring() {
-    let (gate, _received) = gate(FEDERATION, members());
-    let begin = std::time::Instant::now();
-    let is_forwarded = |second: &u64| {
-        let body = Digest { sequence: second + 1, ttl_ms: 30_000, ..digest(2, 1) }.to_bytes();
-        let envelope = Envelope::seal(StatementKind::Digest, FEDERATION, &key(2), *second, body);
-        assert_eq!(gate.take(MemberId(2), &envelope.to_bytes()), Judgement::New);
-        gate.should_forward(MemberId(2), begin + Duration::from_secs(*second))
-    };
-    // A busy region publishes every 2 s, an idle one every 10 s.
-    let forwarded: Vec<u64> = (0..20).step_by(2).chain([28, 38]).filter(is_forwarded).collect();
-    assert_eq!(forwarded, [0, 8, 16, 28, 38]);
 }

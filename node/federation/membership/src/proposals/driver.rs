@@ -4,18 +4,17 @@ use consensus_base::envelope::{Federation, StatementKind};
 use consensus_base::shared::Shared;
 use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_raft::{RegistryHandle, Role};
-use consensus_registry::internal::Command;
 use consensus_registry::membership::{
     OpenProposal, VoteAction, VoteId, VoteRefused, VoteTable, VoteTaken, now_for_votes,
 };
 use consensus_registry::motion::VOTE_LIFETIME_MS;
 use consensus_registry::propose_error::ProposeError;
-use consensus_registry::{Proposal, Response, SignedVote, Standing, Tally, Vote};
+use consensus_registry::{Command, Proposal, Response, SignedVote, Standing, Tally, Vote};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, MemberId};
 use node_identity::{Signer, SignerError};
 use node_mesh::{GossipVerdict, MeshHandle, PeerEvent, Topic};
-use node_registry::ring_version::Governor;
+use node_registry::governor::Governor;
 use node_storage::{Table, tables};
 use node_telemetry::metrics::{Metrics, RefusedReason};
 use rand::seq::IndexedRandom as _;
@@ -178,7 +177,7 @@ impl ProposalDriver {
         }
     }
 
-    /// Submits commands of ring version 8 as this member.
+    /// Submits governance actions as this member.
     pub(crate) fn governor(&self) -> Governor {
         Governor::new(self.registry().clone(), self.0.parts.signer.clone())
     }

@@ -10,7 +10,7 @@ use consensus_registry::witness::PairChange;
 use consensus_registry::{Refusal, Response};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use node_config::NodeConfig;
+use node_config::Config;
 use node_identity::{Identity, IdentityError};
 use node_mesh::AskError;
 use rand::seq::SliceRandom as _;
@@ -33,7 +33,7 @@ pub enum WitnessError {
         reason: String,
     },
     /// The federation has no witness.
-    #[error("the registry is a witness only with three voters, and after all members are upgraded")]
+    #[error("the registry is a witness only with three voters")]
     Unsupported,
     /// The registry refused the change.
     #[error("the registry refused the change: {0}")]
@@ -64,12 +64,12 @@ pub enum WitnessError {
 /// A client of the witness. It reads the keys and the roster from the data folder at each call. Cheap to clone.
 #[derive(Clone)]
 pub struct Witness {
-    pub(super) config: Arc<NodeConfig>,
+    pub(super) config: Arc<Config>,
 }
 
 impl Witness {
     /// Creates the client of the node that `config` describes.
-    pub fn new(config: NodeConfig) -> Self {
+    pub fn new(config: Config) -> Self {
         Self { config: Arc::new(config) }
     }
 
@@ -96,8 +96,7 @@ impl Witness {
         while let Some(reply) = replies.next().await {
             match reply {
                 Ok(Reply::Applied { record, response }) => return outcome(record, response),
-                // An older release takes the frame for a malformed join request.
-                Ok(Reply::Unsupported) | Err(AskError::Answered(_)) => is_unsupported = true,
+                Ok(Reply::Unsupported) => is_unsupported = true,
                 Ok(Reply::Failed { reason }) => failure = Some(reason),
                 Err(error) => unreachable = error.to_string(),
             }

@@ -50,7 +50,7 @@ pub(super) async fn report_state(client: &TaskClient<'_>, task: &TaskView) {
     if !is_restarting && !matches!(task.state.as_str(), "running" | "failed" | "cancelled") {
         return;
     }
-    // The node may be of an earlier release, or the user may lack the permission.
+    // The user may lack the permission.
     let path = client.path("/checkpoints");
     let Ok(list) = client.call(async |client| client.get_as::<TaskCheckpointList>(&path, Vec::new()).await).await
     else {
@@ -80,12 +80,6 @@ pub struct CheckpointArgs {
     /// Unpack it into this folder; `-` prints the tar archive.
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
-}
-
-impl CheckpointArgs {
-    pub(super) fn latest(id: String, output: Option<PathBuf>) -> Self {
-        Self { id, list: false, at: None, output }
-    }
 }
 
 pub(super) async fn run(context: &Context, arguments: CheckpointArgs) -> Result<(), CliError> {

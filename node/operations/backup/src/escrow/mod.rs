@@ -7,6 +7,8 @@
 //!
 //! The key is random and stored in the records, so only this region's backups and its standby can read a deposit. A
 //! holder can withhold a deposit or return an earlier one, but none from before the backup is applied.
+//!
+//! A deposit names the format of its rows. `node-migrate` converts those of an earlier one before they are merged.
 
 mod depositor;
 mod holder;
@@ -56,6 +58,8 @@ pub(crate) enum EscrowError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error(transparent)]
+    Migrate(#[from] node_migrate::MigrateError),
+    #[error(transparent)]
     Interrupted(#[from] tokio::task::JoinError),
     #[error("the region's objects exceed the 64 MiB of a deposit")]
     TooLarge,
@@ -80,8 +84,8 @@ struct Deposit {
 #[derive(Serialize, Deserialize)]
 struct Found {
     index: Index,
-    /// Always false, and read only by 0.4.0, which skips no version numbers if it is true. A holder cannot know that it
-    /// has the latest deposit: the depositor may have been cut off before it was lost.
+    /// Always false, and never read; 0.5.0 needs the field to decode the response. A holder cannot know that it has the
+    /// latest deposit: the depositor may have been cut off before it was lost.
     is_latest: bool,
 }
 

@@ -6,7 +6,7 @@ use super::{BYTES_MAX, EscrowError, FETCH, FIND, Found, OWN, Own};
 use consensus_store::{RecordBatch, Records};
 use cpi::ids::MemberId;
 use futures::future::join_all;
-use node_mesh::{CallError, MeshHandle};
+use node_mesh::MeshHandle;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -41,7 +41,7 @@ impl Search {
         for (member, response) in members.iter().zip(responses) {
             let result = match response {
                 Ok(Some(found)) => self.consider(own, mesh, *member, found).await,
-                Ok(None) | Err(CallError::Unsupported { .. }) => Ok(()),
+                Ok(None) => Ok(()),
                 Err(error) => Err(error.into()),
             };
             match result {
@@ -89,7 +89,14 @@ impl Retrieved {
     pub fn merge(&self, records: &Records, data_dir: &Path) -> Result<(), EscrowError> {
         let mut batch = RecordBatch::default();
         if self.index.sequence > self.own.sequence {
-            rows::merge(records, data_dir, &self.index.sections, &self.rows, &mut batch)?;
+            let format = rows::format_of(&self.rows)?;
+            let converted = node_migrate::convert_deposit(&data_dir.join("records"), &format, self.rows.clone())?;
+
+            // The conversion may have moved rows to a table that the depositor did not have.
+            let mut sections = self.index.sections.clone();
+            sections.extend(BTreeSet::from_iter(converted.keys().map(|(section, _)| *section)));
+
+            rows::merge(records, data_dir, &sections, &converted, &mut batch)?;
             OWN.put(&mut batch, &(), &Own { sequence: self.index.sequence, ..self.own });
         }
 

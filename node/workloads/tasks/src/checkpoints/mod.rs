@@ -42,7 +42,6 @@ use node_api::time::rfc3339;
 use node_artifacts::ArtifactFetcher;
 use node_membership::known::KnownMembers;
 use node_mesh::{Codec, Endpoint};
-use node_registry::transport::RegistryTopic;
 use node_runs::channel::RunLease;
 use node_runs::custodians::{Checkpoint, CheckpointTransfer, SavingRun};
 use node_telemetry::spawn::spawn_blocking;
@@ -55,7 +54,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 const ENDPOINT: Endpoint<Request, Reply> =
-    RegistryTopic::Checkpoints.endpoint("runs.checkpoints", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>());
+    Endpoint::binary("runs.checkpoints", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>())
+        .bytes_max(2 << 20, 2 << 20);
 /// From the bound run to each custodian.
 const OFFER: Endpoint<Offer, OfferReply> = Endpoint::new("runs.checkpoint_offer");
 /// How long a search waits for further custodians after a majority has responded. One of them may have a later
@@ -103,8 +103,8 @@ struct OfferReply {
 /// The encoding is positional, so add variants only at the end.
 #[derive(Serialize, Deserialize)]
 enum Request {
-    /// Like [`Offer::of_copy`], to or from a release before 0.4.0. The response is a `(CopyStatus, CustodianSet)`.
-    Offer { run: Attempt, checkpoint: Checkpoint, stage: Stage },
+    /// Never sent. It fixes the numbers of the other variants.
+    Reserved,
     /// Requests the latest checkpoint. Sent by the run bound under `fence`, or by a custodian if `fence` is `None`. The
     /// response is a `(CheckpointRecord, CustodianSet)`.
     Latest { task: TaskId, fence: Option<Fence> },
@@ -116,7 +116,6 @@ enum Request {
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum Reply {
-    Offer((CopyStatus, CustodianSet)),
     Latest(Box<(CheckpointRecord, CustodianSet)>),
     Note(bool),
 }

@@ -2,7 +2,6 @@
 //! durable.
 
 use super::PeerSender;
-use super::outgoing::send_readable;
 use super::replicas::Replicas;
 use consensus_core::custody::{Message, seal_extended_frames};
 use consensus_core::extension::Extended;
@@ -54,7 +53,8 @@ impl CustodyFrames {
     /// Sends all ready messages. A frame that cannot be queued is dropped; the protocol's timers resend its messages.
     pub fn flush(&mut self, peers: &dyn PeerSender) {
         for (to, messages) in std::mem::take(&mut self.ready) {
-            if let Err(error) = send_readable(peers, to, StreamClass::Custody, &messages, seal_extended_frames) {
+            let mut frames = seal_extended_frames(&messages).into_iter();
+            if let Err(error) = frames.try_for_each(|frame| peers.send_frame(to, StreamClass::Custody, frame.into())) {
                 tracing::debug!(member = %to, %error, "failed to send custody frame");
             }
         }

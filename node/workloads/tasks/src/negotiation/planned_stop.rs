@@ -19,7 +19,7 @@ impl NegotiationHandle {
         for (round, pause_ms) in PAUSES_MS.into_iter().enumerate() {
             self.update(move |machine, now| machine.announce_stop(now, length.as_millis() as u64)).await?;
             sleep(Duration::from_millis(pause_ms)).await;
-            // The second round also reaches a member whose capabilities were still on their way.
+            // The second round also reaches a member that was still connecting.
             if round > 0 && self.inspect(Negotiator::is_stop_noted).await? {
                 break;
             }

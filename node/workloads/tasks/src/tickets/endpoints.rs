@@ -79,7 +79,7 @@ impl Endpoints {
             None => String::new(),
         };
 
-        // Every release takes an empty URL for one that it cannot use.
+        // A peer treats an empty URL as one that it cannot use.
         let url = self.current_url.get().map_or_else(|| own.url.clone(), |current| current().unwrap_or_default());
         Ok(Endpoint { url, certificate: first_certificate(&pem) })
     }
@@ -93,7 +93,7 @@ impl Endpoints {
         };
         let endpoint = match Request::Endpoint.send::<Endpoint>(mesh, member, REQUEST_TIMEOUT).await {
             Ok(endpoint) => Some(endpoint).filter(|endpoint| self.is_usable(mesh, member, &endpoint.url)),
-            Err(CallError::Refused { .. } | CallError::Unsupported { .. } | CallError::Codec { .. }) => known,
+            Err(CallError::Refused { .. } | CallError::Codec { .. }) => known,
             Err(_) => return known,
         };
         self.cache().insert(member, (Instant::now(), endpoint.clone()));

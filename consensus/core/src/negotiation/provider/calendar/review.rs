@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long room is kept for one call, in ms, and how many calls an origin may miss.
 const CALL_MS: u64 = 2_000;
 const CALLS_MAX: u8 = 3;
-/// How long an origin of an older release must keep asking before its task counts, in ms. Most go elsewhere at once.
+/// How long a task must be asked for without queue terms before it counts, in ms. Most go elsewhere at once.
 const PERSISTS_MS: u64 = 5_000;
 /// The shortest pause between reviews, in ms. It grows by 1 ms for so many leases and listed tasks, to bound their cost.
 const PAUSE_MS: u64 = 5;

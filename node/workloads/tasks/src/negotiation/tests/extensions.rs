@@ -2,29 +2,11 @@
 
 use super::*;
 use consensus_base::time::Timestamp;
-use consensus_core::extension::{Extended, Extensions, Tag};
-use consensus_core::negotiation::{Attempt, Message, PlanRequest, TaskState, seal_frames};
-use cpi::ids::{Epoch, Fence, PlanId};
+use consensus_core::extension::{Extensions, Tag};
+use consensus_core::negotiation::{Attempt, Message, PlanRequest, TaskState};
+use cpi::ids::PlanId;
 
 const UNKNOWN: Tag<u64> = Tag::optional(9_000);
-
-#[test]
-fn an_older_peer_gets_the_released_bytes_and_nothing_critical() {
-    struct Older(Mutex<Vec<Vec<u8>>>);
-    impl PeerSender for Older {
-        fn send_frame(&self, _: MemberId, _: StreamClass, frame: Bytes) -> Result<(), MeshError> {
-            self.0.lock().unwrap().push(frame.into());
-            Ok(())
-        }
-    }
-    let (peer, to) = (Older(Mutex::default()), MemberId(2));
-    let fence = Fence { epoch: Epoch { counter: 1, member: to }, attempt: 1 };
-    let bound = Message::Bound(Attempt { task: submission(1).task, fence });
-    let messages = [UNKNOWN, Tag::critical(9_001)].map(|tag| Extended::new(bound.clone(), Extensions::of(tag, &7)));
-    assert!(outgoing::send_now(&peer, &outgoing::FrameSigner::new(Arc::new(key(to)), FEDERATION, 1), to, &messages));
-    outgoing::send_notice(&peer, to, Extensions::of(UNKNOWN, &7));
-    assert_eq!(*peer.0.lock().unwrap(), seal_frames(to, &[bound], |body| body));
-}
 
 #[tokio::test]
 async fn an_unknown_tag_survives_a_restart_and_later_writes() {
