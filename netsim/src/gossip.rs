@@ -26,7 +26,8 @@ impl World {
             }
         }
         if node.digests <= 3 || node.digests.is_multiple_of(64) {
-            self.metrics.digest_bytes = self.metrics.digest_bytes.max(digest.to_bytes().len() as u64);
+            let encoded = consensus_base::codec::encode_unversioned(&digest).expect("a digest has only plain fields");
+            self.metrics.digest_bytes = self.metrics.digest_bytes.max(encoded.len() as u64);
         }
         Some(Arc::new(digest))
     }

@@ -28,7 +28,7 @@ const SERVERS: u32 = 6;
 const OPEN_TASKS: usize = 4;
 const CHECKPOINT_EVERY_MS: u64 = 30 * MINUTE_MS;
 const DOWN_MS: u64 = 5 * MINUTE_MS;
-/// The goodput that the current policy must reach.
+/// The goodput that a federation must reach.
 const TARGET: f64 = 0.99;
 
 /// What to simulate.
@@ -49,13 +49,6 @@ pub(crate) struct GoodputArgs {
     /// With --faults, one-server jobs start over after a reboot. They then end together, and gangs wait longer for a spare.
     #[arg(long, requires = "faults")]
     unsaved_small_jobs: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Policy {
-    /// Release db17c1c: no announcement and no wait; a lost run is an attempt; a frozen run is kept for 10 minutes.
-    Released,
-    Current,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -90,7 +83,6 @@ struct Open {
 
 struct Simulation {
     world: World,
-    policy: Policy,
     rng: ChaCha8Rng,
     open: BTreeMap<u64, Open>,
     outcome: Outcome,
@@ -116,21 +108,17 @@ fn faults(seed: u64, regions: usize, days: u64) -> Vec<(u64, u64, usize, Fault)>
 }
 
 impl Simulation {
-    fn new(seed: u64, regions: usize, policy: Policy) -> Self {
-        let mut config = NegotiationConfig::default();
-        if policy == Policy::Released {
-            config.provider.frozen_ms_max = 10 * MINUTE_MS;
-        }
+    fn new(seed: u64, regions: usize) -> Self {
+        let config = NegotiationConfig::default();
         let node = |index| Node::new(MemberId(index as u64 + 1), place(index), vec![pool("p", SERVERS, 8)]);
         let mut world = World::asleep(seed, Wan::uniform(regions, 15), config, (0..regions).map(node).collect());
         world.config.custody.durability = Durability::Quorum;
-        world.gives_up_expired_runs = policy == Policy::Released;
         world.oracle = false;
         // Almost all steps are heartbeats. Facts about records and runs are still all checked.
         world.invariants.every = 1_000;
         world.keep_no_trace();
         world.wake_all();
-        Self { world, policy, rng: ChaCha8Rng::seed_from_u64(seed), open: BTreeMap::new(), outcome: Outcome::default() }
+        Self { world, rng: ChaCha8Rng::seed_from_u64(seed), open: BTreeMap::new(), outcome: Outcome::default() }
     }
 
     fn submit(&mut self, origin: usize) {
@@ -199,7 +187,7 @@ impl Simulation {
         }
         for region in 0..regions {
             match active.iter().find(|(.., at, fault)| *at == region && !matches!(fault, Fault::Partition)) {
-                Some((.., Fault::Stop)) if self.policy == Policy::Current => self.world.stop(region, 30 * MINUTE_MS),
+                Some((.., Fault::Stop)) => self.world.stop(region, 30 * MINUTE_MS),
                 Some(_) => self.world.crash(region),
                 None => self.world.restart(region),
             }
@@ -245,24 +233,20 @@ impl Simulation {
 }
 
 impl GoodputArgs {
-    /// Prints a row for each federation and policy. Fails if the current policy misses the target or a task.
+    /// Prints a row for each federation. Fails if one misses the target or a task.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         if let Some(path) = &self.faults {
             return server_faults::run(path, self);
         }
 
         let days = self.days.unwrap_or(30);
-        println!(
-            "| regions | policy | goodput | tasks succeeded | failed | runs begun again |\n|---|---|---|---|---|---|"
-        );
+        println!("| regions | goodput | tasks succeeded | failed | runs begun again |\n|---|---|---|---|---|");
         let mut is_met = true;
         for &regions in &self.regions {
-            for (policy, name) in [(Policy::Released, "db17c1c"), (Policy::Current, "current")] {
-                let outcome = Simulation::new(self.seed, regions.into(), policy).run(self.seed, days)?;
-                let (percent, Outcome { succeeded, failed, repeated, .. }) = (100.0 * outcome.goodput(), &outcome);
-                println!("| {regions} | {name} | {percent:.2} % | {succeeded} | {failed} | {repeated} |");
-                is_met &= policy == Policy::Released || (outcome.goodput() >= TARGET && *failed == 0);
-            }
+            let outcome = Simulation::new(self.seed, regions.into()).run(self.seed, days)?;
+            let (percent, Outcome { succeeded, failed, repeated, .. }) = (100.0 * outcome.goodput(), &outcome);
+            println!("| {regions} | {percent:.2} % | {succeeded} | {failed} | {repeated} |");
+            is_met &= outcome.goodput() >= TARGET && *failed == 0;
         }
         anyhow::ensure!(is_met, "the target is a goodput of {:.0} % and no failed task", 100.0 * TARGET);
         Ok(())
@@ -274,10 +258,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_day_of_restarts_and_partitions_loses_work_only_under_the_released_policy() {
-        let simulate = |policy| Simulation::new(1, 3, policy).run(1, 1).unwrap();
-        let (released, current) = (simulate(Policy::Released), simulate(Policy::Current));
-        assert!(released.goodput() < 0.9 && released.repeated > 0, "{released:?}");
+    fn a_day_of_restarts_and_partitions_loses_no_work() {
+        let current = Simulation::new(1, 3).run(1, 1).unwrap();
         assert!((TARGET..=1.0).contains(&current.goodput()) && current.succeeded > 0, "{current:?}");
         assert_eq!((current.failed, current.repeated), (0, 0));
     }

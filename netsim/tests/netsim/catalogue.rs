@@ -1,7 +1,7 @@
 //! Regions with many pools, and origins whose view of them is incomplete.
 
 use consensus_core::catalogue::{PoolDetails, Update};
-use consensus_core::negotiation::{Digest, Input, NegotiationConfig, OwnPool, Restrictions};
+use consensus_core::negotiation::{Input, NegotiationConfig, OwnPool, Restrictions};
 use cpi::identifier::Cpi;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::ReasonCode;
@@ -83,9 +83,9 @@ fn pools_that_decline_do_not_hide_those_behind_them() {
 
 #[test]
 fn an_incomplete_view_refuses_neither_a_task_nor_a_plan_for_good() {
-    for gap in ["cut digest", "fetching", "not derived", "not registered"] {
+    for gap in ["fetching", "not derived", "not registered"] {
         let pools = || (0..61).map(|number| identified(number, if number == 60 { 8 } else { 0 }));
-        let (mut world, mut spec) = (federation(4, pools()), task_for(60));
+        let (mut world, spec) = (federation(4, pools()), task_for(60));
         world.wan.gossip_loss_permille = 1_000;
         match gap {
             "fetching" => world.feed(1, Input::Pools(pools().take(60).collect())),
@@ -98,12 +98,7 @@ fn an_incomplete_view_refuses_neither_a_task_nor_a_plan_for_good() {
             _ => {}
         }
         let listing = world.machine(1).listing(2, 30_000);
-        if gap == "cut digest" {
-            world.feed(0, Input::Digest(Digest::from_bytes(&listing.digest.to_bytes()).unwrap().into()));
-            spec = gpu_task(8);
-        } else {
-            world.update(0, |machine, now| machine.handle_catalogue(now, Update::Listed(listing)));
-        }
+        world.update(0, |machine, now| machine.handle_catalogue(now, Update::Listed(listing)));
         if gap == "fetching" {
             world.update(0, |machine, now| machine.handle_catalogue(now, Update::Fetching(MemberId(2))));
         }

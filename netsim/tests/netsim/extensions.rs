@@ -1,6 +1,6 @@
 //! A task's extensions at its custodians.
 
-use consensus_core::capability::Capabilities;
+use consensus_core::admission::Release;
 use consensus_core::extension::{Extensions, Tag};
 use consensus_core::negotiation::{Input, NegotiationConfig, Pin, Scores, Submission};
 use cpi::ids::MemberId;
@@ -54,13 +54,12 @@ fn a_pin_and_an_unknown_tag_survive_replication_restarts_and_an_adoption() {
 }
 
 #[test]
-fn only_members_that_know_a_critical_tag_become_custodians() {
-    for (capable, expected) in [(&[1, 2][..], &[1, 2][..]), (&[3, 4], &[3, 4]), (&[2], &[])] {
+fn only_members_of_a_recent_enough_release_become_custodians() {
+    for (upgraded, expected) in [(&[1, 2][..], &[1, 2][..]), (&[3, 4], &[3, 4]), (&[2], &[])] {
         let mut world = five_regions(1);
-        for node in capable {
-            let (member, newer) = (MemberId(node + 1), Capabilities::current().with("tag/9001"));
-            world.update(0, |machine, _| machine.set_capabilities(member, newer));
+        for node in (1..5).filter(|node| !upgraded.contains(node)) {
+            world.update(0, |machine, _| machine.set_release(MemberId(node + 1), Release(Release::BASELINE.0 - 1)));
         }
-        assert_eq!(submit(&mut world, submission(1, &task()), Extensions::of(Tag::critical(9_001), &())), expected);
+        assert_eq!(submit(&mut world, submission(1, &task()), Extensions::default()), expected);
     }
 }

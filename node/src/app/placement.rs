@@ -2,7 +2,7 @@
 //!
 //! [`Placement::start`] needs a running mesh, the registry handle and a watch of the members. It returns the HTTP
 //! services and the mesh handlers: `frames` for the `Negotiation`, `Custody` and `RunEvents` classes, `logs` for
-//! `Logs`, `bulk` for bulk streams, and `digests` for `Digests` and gossip.
+//! `Logs`, and `bulk` for bulk streams.
 
 pub(super) mod storage;
 
@@ -36,7 +36,7 @@ use node_runs::{ExecutorParts, ExecutorSettings, RunExecutor, RunTable};
 use node_scheduling::{Scheduling, SchedulingParts, StoredPolicy};
 use node_storage::encrypted::keys::OpenStoreError;
 use node_supply::adapters::Adapters;
-use node_supply::digests::{DigestGate, DigestParts, IdentifierLookup};
+use node_supply::digests::{DigestParts, IdentifierLookup};
 use node_supply::operations::service::OperationService;
 use node_supply::operations::{OperationParts, OperationRows, OperationRowsError};
 use node_supply::plugins::{Plugins, PluginsError, StoredPoolsError};
@@ -103,7 +103,7 @@ pub struct PlacementParts {
     pub me: MemberId,
     /// Its federation.
     pub federation: Federation,
-    /// Signs statements and digests.
+    /// Signs statements.
     pub signing_key: Arc<SigningKey>,
     /// The node's records.
     pub records: Records,
@@ -141,8 +141,6 @@ pub struct Placement {
     pub logs: Arc<LogService>,
     /// Serves bulk streams.
     pub bulk: Arc<ArtifactServer>,
-    /// Validates capacity digests from gossip and from the `Digests` class.
-    pub digests: Arc<DigestGate>,
     /// Backs the operation routes.
     pub operations: Arc<OperationService>,
     /// The plugins; stopped after everything that calls them.
@@ -346,23 +344,18 @@ impl Placement {
         };
         let (_, input_bytes_max) = RunExecutor::spawn(executor, Some(run_services.custodians()), lookups);
         let pools = Arc::new(PoolService::new(*me, negotiation.clone(), members.clone()).with_plugins(&plugins));
-        let (gate, received) = digests::gate(parts.federation, members.clone());
         let digest_parts = DigestParts {
             me: *me,
-            federation: parts.federation,
-            signing_key: Arc::clone(&parts.signing_key),
             mesh: mesh.clone(),
             members: members.clone(),
             news: Arc::new(negotiation.clone()),
             own: own_digests,
-            gate: Arc::clone(&gate),
-            received,
             identifiers: Arc::new(Lookup::new(config, parts.registry.clone())),
             applied: parts.registry.watch_applied(),
             pace: digest_pace(section),
             stop: stop.clone(),
         };
-        digests::start_with_catalogue(digest_parts, Arc::clone(&pools));
+        digests::start(digest_parts, Arc::clone(&pools));
         background::spawn_critical("pools", Arc::clone(&plugins).run(negotiation.clone(), stop.clone()));
         background::spawn_critical("manual_backend", manual.run(negotiation.clone(), operations.clone(), stop.clone()));
         let age_max = Duration::from_millis(section.roster_age_ms_max);
@@ -443,7 +436,6 @@ impl Placement {
             frames,
             logs: Arc::new(logs),
             bulk: Arc::new(bulk),
-            digests: gate,
             operations: Arc::new(OperationService { handle: operations, plugins: Arc::clone(&plugins) }),
             orders,
             plugins,

@@ -2,7 +2,7 @@
 
 use crate::{Target, VECTORS};
 use consensus_base::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::negotiation::{Attempt, Digest, Message, StatementBatch, open_frame, seal_frames};
+use consensus_core::negotiation::{Attempt, Message, StatementBatch, open_frame, seal_frames};
 use consensus_registry::Command;
 use consensus_registry::command::JoinRequest;
 use consensus_registry::governance::{Action, Attestation, Change, Rules};
@@ -71,10 +71,8 @@ fn codec(input: &[u8]) -> bool {
         .map(|command| assert_eq!(Command::from_bytes(&command.to_bytes()).ok(), Some(command)));
     let request = JoinRequest::from_bytes(input)
         .map(|request| assert_eq!(JoinRequest::from_bytes(&request.to_bytes()).ok(), Some(request)));
-    let digest = Digest::from_bytes(input).map(|digest| assert!(Digest::from_bytes(&digest.to_bytes()).is_ok()));
     let frame = open_frame(MemberId(7), input, |_| Err("not signed".to_owned()));
-    [command.is_ok(), request.is_ok(), digest.is_ok(), StatementBatch::from_bytes(input).is_ok(), frame.is_ok()]
-        .contains(&true)
+    [command.is_ok(), request.is_ok(), StatementBatch::from_bytes(input).is_ok(), frame.is_ok()].contains(&true)
 }
 
 /// An envelope verifies only if its key signed it with that kind, federation, epoch and sequence.

@@ -13,12 +13,14 @@ mod guest;
 mod needs;
 mod profile;
 mod quote;
+mod release;
 
 use cpi::ids::TaskId;
 pub use guest::{Guest, InvalidPseudonym, Pseudonym};
 pub use needs::TaskNeeds;
 pub use profile::{ReplicaGroup, RunKind, RunProfile};
 pub use quote::Quote;
+pub use release::Release;
 use serde::{Deserialize, Serialize};
 
 /// What a task is for. Variants are only appended.

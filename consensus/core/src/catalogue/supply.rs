@@ -216,7 +216,7 @@ impl Listing {
         });
         Self {
             reclaimable: Arc::new(reclaimable.collect()),
-            digest: Arc::new(crate::legacy::digest::pack(member, version, ttl_ms, supply)),
+            digest: Arc::new(Digest::of(member, version, ttl_ms, supply)),
             catalogue: Arc::clone(&supply.catalogue),
             best_classes: supply.shapes.iter().map(|shape| shape.best.map_or(0, |best| best.class)).collect(),
         }

@@ -189,16 +189,6 @@ fn a_newer_release_can_add_facts_and_a_critical_one_hides_only_its_pool() {
 }
 
 #[test]
-fn an_older_peers_digest_keeps_its_layout_and_loses_shapes_first() {
-    let sent = |pools| Digest::from_bytes(&Listing::new(PEER, (1, 1), 1, &supply(pools)).digest.to_bytes()).unwrap();
-    let twelve = sent(12);
-    assert!(twelve.shapes.len() < 64 && !twelve.may_lack_pools());
-    assert_eq!(twelve.pools.iter().map(|pool| pool.identifiers.len()).sum::<usize>(), 12);
-    assert_eq!((twelve.pools[0].classes[0].chip_parts, twelve.pools[0].queue), (0xb405, 0x8000_7803));
-    assert!(sent(61).may_lack_pools() && sent(1_000).pools == sent(61).pools);
-}
-
-#[test]
 fn coming_rates_travel_with_a_pools_row_unless_they_are_invalid() {
     let received = |spot_permille: u32| {
         let mut entry = supply(1).catalogue.pools[0].clone();

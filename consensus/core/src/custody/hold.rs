@@ -7,16 +7,15 @@ use super::kept::{Holding, Kept, ReplicaProgress, Role};
 use super::message::{Message, Write};
 use super::quorum::durability_of;
 use super::record::CustodyRecord;
-use super::releases::understands;
+use super::releases::older_than;
 use super::ring;
 use super::ring::CUSTODIANS;
-use crate::admission::Admission;
+use crate::admission::Release;
 use crate::extension::{Extended, tags};
 use crate::negotiation::{Output, RestoredTask, Row, RowExtensions, TaskEvent, TaskRecord};
 use consensus_base::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use cpi::task::Durability;
-use cpi::task::job::JobFeatures;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -347,7 +346,7 @@ impl Custodian {
         }
         let excluded: BTreeMap<MemberId, Vec<MemberId>> =
             self.allowed.keys().map(|origin| (*origin, [self.excluded_by(*origin), lost.clone()].concat())).collect();
-        let (older, mut changes) = (self.older_members(), Vec::new());
+        let mut changes = Vec::new();
         for (id, kept) in &mut self.tasks {
             let Kept { task: Some(task), record, extensions, role: Role::Holding(holding), .. } = kept else {
                 continue;
@@ -358,10 +357,7 @@ impl Custodian {
             }
             let left = record.custodians.iter().filter(|m| !lost.contains(m)).copied().collect();
             let mut avoid = excluded.get(&record.origin).unwrap_or(&lost).clone();
-            if !older.is_empty() && Admission::of_task(task, extensions).needs.features != JobFeatures::NONE {
-                avoid.extend(&older);
-            }
-            avoid.extend(self.members.keys().filter(|member| !understands(&self.capabilities, **member, extensions)));
+            avoid.extend(older_than(&self.releases, Release::BASELINE));
             let own_residency = extensions.get(tags::CUSTODY_RESIDENCY);
             let residency = own_residency.as_deref().unwrap_or(&task.need.residency);
             let Some(set) = ring::complete(record.origin, left, &avoid, residency, &self.members) else {

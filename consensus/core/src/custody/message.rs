@@ -113,7 +113,7 @@ pub enum Message {
         /// The requester.
         principal: String,
     },
-    /// The only members that may be custodians of an origin's tasks. Older releases ignore it.
+    /// The only members that may be custodians of an origin's tasks.
     Allowed {
         /// The origin, which is the sender unless an adopter passes the list on.
         origin: MemberId,

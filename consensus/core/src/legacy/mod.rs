@@ -3,11 +3,10 @@
 //! No other module packs or parses these, apart from [`cpi::legacy`] for the crates below this one. They serve older peers,
 //! released rows and released Rust types. Add nothing here: a new fact is an [extension](crate::extension).
 
-pub(crate) mod digest;
 mod fields;
 pub(crate) mod wording;
 
-pub(crate) use fields::{ask_summary, canceller_of, principal_of, read_ask_summary};
+pub(crate) use fields::{canceller_of, principal_of};
 pub use fields::{join_owner, split_owner};
 pub use wording::{
     PENDING_ON_PLATFORM, PLATFORM_DOWN, cause_of, is_order_failure, is_order_wait, is_over_limit, is_start_failure,

@@ -7,7 +7,6 @@ use super::message::{Ask, AskMode, Award, Message};
 use super::need::{Need, VARIANTS_MAX};
 use crate::admission::{RunProfile, TaskNeeds};
 use crate::extension::{Extended, Extensions, tags};
-use crate::legacy;
 use cpi::task::job::JobFeatures;
 use serde::{Deserialize, Serialize};
 
@@ -90,14 +89,6 @@ pub(crate) struct JobNeeds {
     pub entry_points: u32,
 }
 
-impl JobNeeds {
-    /// Those of an ask without a task document.
-    pub(super) fn asked(ask: &Ask, extensions: &Extensions) -> Self {
-        let summary = || ask.document.as_deref().map(legacy::read_ask_summary);
-        extensions.get(tags::JOB_NEEDS).or_else(summary).unwrap_or_default()
-    }
-}
-
 /// The message of `ask`. Only a region that may commit gets the document and the profile. The others get the facts
 /// that decide their offer.
 pub(super) fn ask_message(mut ask: Ask, profile: &RunProfile) -> Extended<Message> {
@@ -120,12 +111,11 @@ pub(super) fn ask_message(mut ask: Ask, profile: &RunProfile) -> Extended<Messag
         }
 
         let entry_points = EntryPoints::of(&ask.need, &document).0;
-        // A provider of release 0.4.0 would refuse these features. Later ones check the driver when they commit.
+        // A provider checks the version of its driver when it commits.
         let features = profile.needs.features.without(JobFeatures::CUDA_VERSIONS);
         let needs = JobNeeds { features: features.0, entry_points };
         if needs != JobNeeds::default() {
             extensions.set(tags::JOB_NEEDS, &needs);
-            ask.document = Some(legacy::ask_summary(needs));
         }
     }
 

@@ -1,10 +1,8 @@
 //! What billing and placement exchange about money that is running out. Billing counts it, about once a second;
 //! placement starts no run that it does not cover, and shows warnings in the histories of running tasks.
 
-use super::input::RunNotice;
 use super::message::Attempt;
 use super::negotiator::Negotiator;
-use crate::capability::EXTENSIONS;
 use crate::extension::{Extensions, tags};
 use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
@@ -51,17 +49,10 @@ impl Negotiator {
     }
 
     /// Shows on the task of a run that this node holds or provides that its money runs out, or with `None` that it no
-    /// longer does. The warning may be lost, and a repeated one is shown once. A holder of an earlier release gets only
-    /// a line in the task's history.
+    /// longer does. The warning may be lost, and a repeated one is shown once.
     pub fn warn_of_funds(&mut self, now: Now, run: Attempt, warning: Option<String>) {
         match self.provider.holder_of(&run).filter(|holder| *holder != self.me()) {
-            Some(holder) if self.out.supports(holder, EXTENSIONS) => {
-                self.out.notify(holder, tags::FUNDS_WARNING, &(run, warning));
-            }
-            Some(_) => {
-                let report = warning.map(|text| super::Input::Run(run, RunNotice::Activity(text)));
-                report.into_iter().for_each(|report| self.handle(now, report));
-            }
+            Some(holder) => self.out.notify(holder, tags::FUNDS_WARNING, &(run, warning)),
             None => self.origin.warn_of_funds(now, None, run, warning, &mut self.out),
         }
         self.settle(now);

@@ -134,7 +134,7 @@ pub enum Input {
     },
     /// A member left.
     MemberGone(MemberId),
-    /// A capacity digest, verified.
+    /// A capacity digest without its catalogue. Simulations and tests use it in place of the catalogue protocol.
     Digest(Arc<Digest>),
     /// A measured round trip; `None` when the peer is not connected.
     Rtt {

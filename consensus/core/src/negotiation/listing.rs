@@ -22,7 +22,6 @@ impl Negotiator {
                 if member == self.me() {
                     reopen_unpriced(&self.provider, &mut listing);
                 }
-                self.keeping.custodian.note_release(member, listing.digest.incarnation, true);
                 if self.origin.directory_mut().list(listing, now.mono) {
                     self.origin.wake(now, member, &mut self.out);
                 }
@@ -69,7 +68,7 @@ impl Negotiator {
         Listing::new(self.me(), (self.provider.incarnation, sequence), ttl_ms, &self.supply())
     }
 
-    /// This region's capacity digest, with all pools. [`Digest::to_bytes`] cuts it for older peers.
+    /// This region's capacity digest.
     pub fn digest(&self, sequence: u64, ttl_ms: u64) -> Digest {
         Arc::unwrap_or_clone(self.listing(sequence, ttl_ms).digest)
     }

@@ -18,7 +18,7 @@ use super::config::NegotiationConfig;
 use super::credit::Credit;
 use super::directory::Directory;
 use super::features::tag_task;
-use super::input::{Input, RunNotice};
+use super::input::Input;
 use super::keeping::CustodyBridge;
 use super::message::Message;
 use super::need::Need;
@@ -29,8 +29,7 @@ use super::provider::Provider;
 use super::quota::Usage;
 use super::record::Restored;
 use super::rows::{Output, RowExtensions};
-use crate::admission::Admission;
-use crate::capability::Capabilities;
+use crate::admission::{Admission, Release};
 use crate::custody;
 use crate::custody::Custodian;
 use crate::extension::{Extensions, tags};
@@ -83,15 +82,13 @@ impl Negotiator {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let own = ChaCha8Rng::from_rng(&mut rng);
         let custodian = Custodian::new(me, config.custody.clone(), rng.next_u64());
-        let mut out = Outbox::default();
-        out.capabilities.insert(me, Capabilities::current());
         Self {
             keeping: CustodyBridge::new(custodian),
             me,
             origin: Origin::new(me, config.clone(), dictionary, own),
             provider: Provider::new(me, incarnation, config),
             rng,
-            out,
+            out: Outbox::default(),
             pricing_time: consensus_base::time::Timestamp(0),
         }
     }
@@ -120,10 +117,11 @@ impl Negotiator {
         self.me
     }
 
-    /// Records what a member announced when it connected.
-    pub fn set_capabilities(&mut self, member: MemberId, capabilities: Capabilities) {
-        self.keeping.custodian.set_capabilities(member, capabilities.clone());
-        self.out.capabilities.insert(member, capabilities);
+    /// Records the release of another member. Until then it counts as [`Release::CURRENT`]. A member is neither asked to
+    /// run a task nor made its custodian if its release is below the task's `min_release`.
+    pub fn set_release(&mut self, member: MemberId, release: Release) {
+        self.keeping.custodian.set_release(member, release);
+        self.origin.directory_mut().set_release(member, release);
     }
 
     /// Reports that `member` has a new connection, after a loss or in place of another.
@@ -162,9 +160,10 @@ impl Negotiator {
             Input::Submit(submission) => {
                 let (custodian, residency) = (&self.keeping.custodian, &submission.need.residency);
                 let admission = Admission::of_submission(&submission, &extensions);
-                let features = admission.needs.features;
                 let extensions = tag_task(&admission.needs, extensions);
-                match custodian.choose_for(residency, submission.wishes.durability, features, &extensions) {
+                let own_residency = extensions.get(tags::CUSTODY_RESIDENCY);
+                let residency = own_residency.as_deref().unwrap_or(residency);
+                match custodian.choose_for(residency, submission.wishes.durability, Release::BASELINE) {
                     Ok(custodians) => origin.submit(now, *submission, admission, custodians, extensions, out),
                     Err(reason) => out.push(Action::Admitted { task: submission.task, result: Err(reason) }),
                 }
@@ -200,7 +199,6 @@ impl Negotiator {
             }
             Input::Digest(digest) => {
                 let member = digest.member;
-                self.keeping.custodian.note_release(member, digest.incarnation, digest.knows_jobs());
                 if origin.directory_mut().learn(digest, now.mono) {
                     origin.wake(now, member, out);
                 }
@@ -256,8 +254,6 @@ impl Negotiator {
             Input::PriceSchedule(pool, schedule) => provider.set_schedule(now, pool, schedule),
             Input::Allowance(project, allowance) => origin.set_allowance(&project, allowance),
             Input::Woke => provider.woke(now),
-            Input::Run(attempt, RunNotice::Activity(_))
-                if provider.holder_of(&attempt).is_some_and(|holder| !self.keeping.custodian.knows_jobs(holder)) => {}
             Input::Run(attempt, notice) => provider.run(now, attempt, notice, out),
             Input::Fetched { attempt, result } => origin.fetched(now, attempt, result, out),
             Input::PeerBusy { member, attempt, question: was_ask } => {

@@ -21,9 +21,7 @@ const ADAPTERS_EVERY: Duration = Duration::from_secs(5);
 
 pub(super) async fn pools(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
-    let digests = placement.digests.clone();
-    digests.clone().serve_peers(&app.mesh);
-    app.late.gossip.set(Arc::new(GossipRouter { digests, registrations: app.get()?, votes: app.get()? }));
+    app.late.gossip.set(Arc::new(GossipRouter { registrations: app.get()?, votes: app.get()? }));
     let plugins = app.provide(placement.plugins.clone());
     app.provide(Additions::new(plugins, placement.negotiation.clone()));
     app.provide(placement.pools.clone());

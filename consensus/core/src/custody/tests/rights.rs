@@ -19,7 +19,7 @@ fn a_custodian_cancels_only_a_task_that_it_has_adopted() {
     let other = net.custodians(0, task)[1];
     let cancel = || Input::Cancel { task, principal: "somebody".into() };
     net.feed(other, cancel());
-    // An older release forwards the request.
+    // A faulty custodian forwards the request.
     net.transmit(other, Net::member(0), Message::Cancel { task, principal: "somebody".into() });
     net.run_for(200);
     assert_eq!(net.nodes[0].working[&task].cancel, None);

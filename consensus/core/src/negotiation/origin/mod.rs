@@ -159,8 +159,6 @@ pub struct Origin {
     pub(super) spreader: Spreader,
     pub(super) hindsight: WaitCalibrator,
     pub(super) hedges: u32,
-    /// False only in simulations of older releases.
-    pub(super) tolerates_outages: bool,
     pub(super) stats: OriginStats,
 }
 
@@ -188,7 +186,6 @@ impl Origin {
             spreader: Spreader::default(),
             hindsight: WaitCalibrator::default(),
             hedges: 200,
-            tolerates_outages: true,
             stats: OriginStats::default(),
         }
     }

@@ -21,7 +21,7 @@ impl Origin {
     /// Extends an expired lease while its run is worth waiting for. With `on_partition: finish`, that is for ever.
     pub(super) fn extend_for_outage(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
         let lease_ms = self.config.lease_ttl_ms;
-        let wait_ms_max = if self.tolerates_outages { self.config.provider.frozen_ms_max } else { 0 };
+        let wait_ms_max = self.config.provider.frozen_ms_max;
         let Some(task) = self.tasks.get_mut(&id).filter(|task| !task.is_stopping()) else { return };
         let planned_ms = task.planned_stop().map_or(0, |stop| stop.for_ms);
         let (Phase::Bound(bound), Some(binding)) = (&mut task.phase, &task.custody.binding) else { return };
@@ -45,7 +45,7 @@ impl Origin {
 
     /// Schedules another fetch of an ended run's results, while they are worth waiting for. Returns false otherwise.
     pub(super) fn wait_for_results(&mut self, now: Now, id: TaskId, out: &mut Outbox) -> bool {
-        let Some(task) = self.tasks.get_mut(&id).filter(|_| self.tolerates_outages) else { return false };
+        let Some(task) = self.tasks.get_mut(&id) else { return false };
         let planned_ms = task.planned_stop().map_or(0, |stop| stop.for_ms);
         let Phase::Collecting(bound, outcome) = &mut task.phase else { return false };
         let waited_ms = u64::from(bound.fetches_failed.saturating_sub(super::running::FETCHES_MAX)) * FETCH_EVERY_MS;

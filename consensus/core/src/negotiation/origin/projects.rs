@@ -131,7 +131,7 @@ pub(super) fn class_at<'a>(region: &'a Region, target: &Target) -> Option<(&'a C
 /// A task's size at a target, over all ranks.
 pub(super) fn size_at(region: &Region, need: &Need, target: &Target) -> Option<Quantity> {
     let (way, (class, _)) = (need.variants.get(usize::from(target.variant))?, class_at(region, target)?);
-    Some(way.in_all(&way.at(class.chip.as_ref(), class.volumes())?))
+    Some(way.in_all(&way.at(class.chip.as_ref(), class.volumes)?))
 }
 
 /// The size of a task's bound run, or an upper bound if the provider's digest is missing.

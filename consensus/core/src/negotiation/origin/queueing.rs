@@ -69,12 +69,12 @@ pub(super) fn places(region: &Region, task: &Task, dictionary: &Dictionary) -> V
                 continue;
             }
             let fitting = pool.classes.iter().filter(|class| {
-                let quantity = way.at(class.chip.as_ref(), class.volumes());
-                !way.lacks_volumes(class.volumes())
+                let quantity = way.at(class.chip.as_ref(), class.volumes);
+                !way.lacks_volumes(class.volumes)
                     && task.scores.pin().is_none_or(|pin| pin.admits(&pool.name, &class.name))
                     && region.missing_features(pool, class, task.features) == JobFeatures::NONE
-                    && !way.lacks_gangs(class.gangs())
-                    && !need.lacks_stop(class.stops_on_lapse())
+                    && !way.lacks_gangs(class.gangs)
+                    && !need.lacks_stop(class.stops_on_lapse)
                     && (way.ranks == 1 || region.has_servers(pool, class, way.ranks))
                     && quantity
                         .is_some_and(|need| class.per_server.fits(&need) && !region.keeps_off(pool, class, &need))

@@ -160,7 +160,7 @@ impl Origin {
                 let is_preempted = extensions.get(tags::PREEMPTED) == Some(true);
                 if count < ACTIVITIES_MAX && (next_at <= now.mono || is_preempted) && !text.is_empty() {
                     task.activity = (count + 1, now.mono.plus_ms(ACTIVITY_EVERY_MS));
-                    // A waiting event without a reason: older custodians could not read a new kind.
+                    // Progress is recorded as a waiting event without a reason.
                     let (actor, state) = (Actor::Provider(from), task.state);
                     task.record_event(now, actor, EventKind::Waiting, state, None, Some(from), target, text);
                     if let Some(wait) = extensions.get(tags::PLATFORM_WAIT) {
@@ -478,7 +478,7 @@ impl Origin {
         let Some(bound) = task.bound().cloned() else { return };
         self.count_loss(bound.provider);
         let Some(task) = self.tasks.get_mut(&id) else { return };
-        if self.tolerates_outages && !task.is_probe() {
+        if !task.is_probe() {
             task.count_interruption();
         }
         // A run that is cancelled after its provider became unreachable is the provider's loss.

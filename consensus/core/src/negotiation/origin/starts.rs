@@ -121,7 +121,7 @@ impl Place {
             Err((_, why)) if is_full(why.code) => false,
             Err(_) => return None,
         };
-        let size = way.in_all(&way.at(class.chip.as_ref(), class.volumes())?);
+        let size = way.in_all(&way.at(class.chip.as_ref(), class.volumes)?);
         let outlook = region.terms(pool).and_then(|terms| terms.outlook.as_deref());
         let of_class = outlook.and_then(|outlook| outlook.classes.get(&class.name));
         let listed = region.price_for(&pool.name, features, wanted.hour_micro(&size)) as f64;

@@ -3,7 +3,6 @@
 
 use super::Provider;
 use super::confined::TakenChips;
-use crate::capability::EXTENSIONS;
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
@@ -15,9 +14,6 @@ use consensus_base::time::{Monotonic, Now};
 use cpi::ids::MemberId;
 use cpi::reason::Reason;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// How long an unreachable run is still renewed with an origin of an earlier release, which would not wait for it.
-const LEGACY_WAIT_MS: u64 = 15 * 60_000;
 
 /// The number of chips that are out of service on each server, by pool and class.
 pub type WithheldChips = BTreeMap<(String, String), BTreeMap<u32, u32>>;
@@ -91,13 +87,6 @@ impl Hosts {
     pub fn is_unreachable(&self, attempt: &Attempt) -> bool {
         self.unreachable_since.contains_key(attempt)
     }
-
-    /// Whether to ask `origin` to renew a lease.
-    pub fn renews(&self, now: Now, attempt: &Attempt, origin: MemberId, out: &Outbox) -> bool {
-        let is_covered =
-            |since: &Monotonic| !out.supports(origin, EXTENSIONS) && now.mono.since_ms(*since) < LEGACY_WAIT_MS;
-        self.unreachable_since.get(attempt).is_none_or(is_covered)
-    }
 }
 
 impl Provider {
@@ -159,7 +148,7 @@ impl Provider {
             }
             HostInput::Exited(attempt) => self.spot.note_exited(&attempt),
             HostInput::Silent(attempt, warning) => {
-                if let Some(holder) = self.holder_of(&attempt).filter(|holder| out.supports(*holder, EXTENSIONS)) {
+                if let Some(holder) = self.holder_of(&attempt) {
                     out.notify(holder, crate::extension::tags::STALL_WARNING, &(attempt, warning));
                 }
             }

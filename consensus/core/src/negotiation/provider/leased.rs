@@ -3,7 +3,6 @@
 
 use super::answers::CachedAnswer;
 use super::calendar::Span;
-use super::charging::may_buyer_know_terms;
 use super::eviction::eviction_of;
 use super::lease::Lease;
 use super::{Due, Provider, random_id};
@@ -98,7 +97,7 @@ impl Provider {
         });
         self.partners.charge(attempt, Some(record.quantity), need.input_bytes);
         self.unlist(origin, attempt.task);
-        let charging = terms.charging.filter(|_| may_buyer_know_terms(&record.custodians, out));
+        let charging = terms.charging;
         let mut extensions = SpotTerms::tag(terms.spot, ChargingTerms::tag(charging.as_ref()));
         extensions.set(tags::RUN_PROFILE, &profile);
         if profile.guest.map_or(origin, |guest| guest.origin) != self.me {
@@ -411,7 +410,7 @@ impl Provider {
         }
 
         if !is_spot {
-            self.keep_servers(now, attempt, out);
+            self.keep_servers(now, attempt);
         }
     }
 

@@ -100,7 +100,7 @@ impl Provider {
         }
         let complete = account.leases.len() <= RENEW_ITEMS_MAX;
         let leases: Vec<Attempt> =
-            account.leases.iter().copied().filter(|run| self.hosts.renews(now, run, origin, out)).collect();
+            account.leases.iter().copied().filter(|run| !self.hosts.is_unreachable(run)).collect();
         for runs in leases.chunks(RENEW_ITEMS_MAX) {
             account.round += 1;
             let round = account.round;

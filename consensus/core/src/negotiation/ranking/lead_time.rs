@@ -32,7 +32,7 @@ pub(crate) fn manual_start_term(
     preferences: &Preferences,
     dictionary: &Dictionary,
 ) -> Option<u32> {
-    let ready_in_ms = u128::from(pool.ready_in_ms()?);
+    let ready_in_ms = u128::from(pool.ready_in_ms?);
     let is_preferred = matches!(preferences.objective, Objective::Cost | Objective::Carbon)
         || preferences.affinity.iter().any(|(filter, weight)| *weight > 0 && region.matches(pool, filter, dictionary));
     let term = 500 + (500 * ready_in_ms / (ready_in_ms + HALFWAY_MS)) as u32;

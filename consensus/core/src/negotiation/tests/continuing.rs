@@ -2,7 +2,6 @@
 
 use super::net::Net;
 use super::{submission, task_id};
-use crate::capability::Capabilities;
 use crate::negotiation::*;
 use consensus_gang::{EndCause, Verdict};
 use cpi::ids::MemberId;
@@ -395,11 +394,6 @@ fn a_task_continues_across_a_pools_time_limit_until_its_own() {
     }
     assert_eq!(hours, [vec![2; 50], vec![1]].concat());
     assert_eq!(rack.failure(1), Some(TimeLimit));
-
-    // An older origin would end the task at the pool's limit.
-    rack.net.update(0, |machine, _| machine.set_capabilities(MemberId(1), Capabilities::default()));
-    rack.submit(2, json!({}));
-    assert_eq!(rack.failure(2), Some(ReasonCode::BackendUnsupported));
 }
 
 #[test]

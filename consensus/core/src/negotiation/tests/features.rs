@@ -1,12 +1,11 @@
-//! Job features: only pools that support them run a task, and release 0.1.0 receives nothing that it cannot read.
+//! Job features: only pools that support them run a task.
 
 use super::net::Net;
 use super::{submission, task, task_id};
+use crate::admission::Release;
 use crate::custody::{Custodian, CustodyConfig};
-use crate::negotiation::{
-    Digest, Input, JOBS_SEQUENCE, Message, NegotiationConfig, Progress, Restrictions, RunNotice, Submission,
-    features_of,
-};
+use crate::negotiation::read_document;
+use crate::negotiation::{Input, NegotiationConfig, Restrictions, Submission};
 use consensus_base::codec::{FRAME_BYTES_MAX, decode, encode};
 use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::MemberId;
@@ -14,6 +13,8 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
 use cpi::task::{Durability, TaskDocument};
 use serde_json::{Value, json};
+
+const NEXT: Release = Release(Release::CURRENT.0 + 1);
 
 fn document(fields: Value) -> Vec<u8> {
     let mut document = json!({ "name": "story", "command": ["/bin/true"] });
@@ -41,18 +42,6 @@ fn submit_with_secret(net: &mut Net) -> Option<usize> {
 }
 
 #[test]
-fn a_task_with_args_needs_custodians_that_can_read_it() {
-    use crate::capability::{Capabilities, EXTENSIONS};
-    let tagged = |features| {
-        let needs = crate::admission::TaskNeeds { features, ..Default::default() };
-        crate::negotiation::features::tag_task(&needs, Default::default())
-    };
-    let earlier = Capabilities::default().with(EXTENSIONS);
-    assert!(earlier.understands(&tagged(JobFeatures::SECRETS)) && !earlier.understands(&tagged(JobFeatures::ARGS)));
-    assert!(Capabilities::current().understands(&tagged(JobFeatures::ARGS)));
-}
-
-#[test]
 fn every_feature_is_found_in_a_document() {
     let digest = cpi::ids::ContentDigest::of(b"x").to_string();
     for (fields, expected) in [
@@ -70,7 +59,7 @@ fn every_feature_is_found_in_a_document() {
         (json!({ "args": [] }), JobFeatures::ARGS),
         (json!({ "user": "root" }), JobFeatures::ROOT),
     ] {
-        assert_eq!(features_of(&document(fields.clone())), expected, "{fields}");
+        assert_eq!(read_document(&document(fields.clone())).unwrap().features(), expected, "{fields}");
     }
 }
 
@@ -118,39 +107,24 @@ fn a_task_waits_for_a_closed_pool_that_supports_it() {
 }
 
 #[test]
-fn an_older_member_is_no_custodian_of_a_task_with_features() {
+fn a_member_below_the_min_release_is_no_custodian() {
     let now = Now { mono: Monotonic(0), wall: Timestamp(0) };
     let mut custodian = Custodian::new(MemberId(1), CustodyConfig::default(), 1);
     for member in (1..=6).map(MemberId) {
         let (city, country) = (member.to_string(), "CN".to_owned());
         custodian.handle(now, crate::custody::Input::Member { member, city, country, active: true });
         custodian.handle(now, crate::custody::Input::Reachable { member, reachable: true });
-        custodian.note_release(member, 1, member.0 >= 5);
+        custodian.set_release(member, if member.0 == 1 || member.0 >= 5 { NEXT } else { Release::CURRENT });
     }
-    let choose = |custodian: &Custodian, features| {
-        let mut chosen = custodian.choose_for(&[], Some(Durability::Quorum), features, &Default::default()).unwrap();
+    let choose = |custodian: &Custodian, min_release| {
+        let mut chosen = custodian.choose_for(&[], Some(Durability::Quorum), min_release).unwrap();
         chosen.sort();
         chosen
     };
-    assert_eq!(choose(&custodian, JobFeatures::URLS), [1, 5, 6].map(MemberId));
-    custodian.note_release(MemberId(6), 2, false);
-    assert_eq!(choose(&custodian, JobFeatures::URLS), [MemberId(1)], "member 6 was downgraded");
-    assert_eq!(choose(&custodian, JobFeatures::NONE).len(), 3);
-}
-
-#[test]
-fn activity_is_reported_only_to_an_origin_that_can_read_it() {
-    let mut net = regions(&[JobFeatures::SECRETS], true);
-    assert_eq!(submit_with_secret(&mut net), Some(1));
-    let attempt = *net.nodes[1].disk.leases.keys().next().unwrap();
-    let is_sent = |net: &mut Net| {
-        net.feed(1, Input::Run(attempt, RunNotice::Activity("pulling".to_owned())));
-        net.mail.iter().any(|(.., message)| matches!(message, Message::Progress(_, Progress::Activity(_))))
-    };
-    assert!(!is_sent(&mut net));
-    let upgraded = Digest { sequence: JOBS_SEQUENCE, ..net.provider(0).digest(0, 60_000) };
-    net.feed(1, Input::Digest(upgraded.into()));
-    assert!(is_sent(&mut net));
+    assert_eq!(choose(&custodian, NEXT), [1, 5, 6].map(MemberId));
+    custodian.set_release(MemberId(6), Release::CURRENT);
+    assert_eq!(choose(&custodian, NEXT), [MemberId(1)], "member 6 was downgraded");
+    assert_eq!(choose(&custodian, Release::CURRENT).len(), 3);
 }
 
 #[test]
@@ -170,4 +144,18 @@ fn newer_reason_codes_are_encoded_as_released_ones() {
     let long = encode(1, &Reason::new(ReasonCode::ImageMissing, "\u{1f600}".repeat(400))).unwrap();
     assert_eq!(encode(1, &decode::<Reason>(1, &long, FRAME_BYTES_MAX).unwrap()).unwrap(), long);
     assert_eq!(decode::<(u32, String)>(1, &long, FRAME_BYTES_MAX).unwrap().1.chars().count(), 400);
+}
+
+#[test]
+fn a_task_waits_for_a_region_below_its_min_release() {
+    let mut net = regions(&[JobFeatures::SECRETS], true);
+    net.update(0, |machine, _| machine.set_release(MemberId(2), Release(Release::BASELINE.0 - 1)));
+    assert_eq!((submit_with_secret(&mut net), net.end(0, task_id(1))), (None, None));
+
+    net.update(0, |machine, _| machine.set_release(MemberId(2), Release::CURRENT));
+    for _ in 0..10 {
+        net.wait(1_000);
+        net.settle();
+    }
+    assert_eq!(net.holder(0, task_id(1)), Some(1));
 }

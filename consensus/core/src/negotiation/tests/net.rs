@@ -46,6 +46,8 @@ pub struct Net {
     pub mail: Vec<(usize, usize, Message)>,
     /// The extensions of the messages sent so far. Clear it to deliver the mail as from an older release.
     pub tails: Vec<(usize, Message, Extensions)>,
+    /// Whether notices reach other regions, at once. Otherwise they are lost.
+    pub delivers_notices: bool,
     pub now_ms: u64,
     pub config: NegotiationConfig,
     pub admitted: BTreeSet<TaskId>,
@@ -81,6 +83,7 @@ impl Net {
             nodes: nodes.collect(),
             mail: Vec::new(),
             tails: Vec::new(),
+            delivers_notices: true,
             now_ms: 0,
             config,
             admitted: BTreeSet::new(),
@@ -226,10 +229,10 @@ impl Net {
         for input in local {
             self.feed(index, input);
         }
-        // The regions do not know each other's capabilities, so only a region's notices to itself matter.
         while let Some((to, notice)) = self.nodes[index].machine.as_mut().and_then(Negotiator::poll_notice) {
-            if to == self.nodes[index].member {
-                self.update(index, |machine, now| machine.handle_notice(now, to, &notice));
+            let (from, to) = (self.nodes[index].member, to.0 as usize - 1);
+            if to == index || self.delivers_notices && self.nodes[to].machine.is_some() {
+                self.update(to, |machine, now| machine.handle_notice(now, from, &notice));
             }
         }
         self.check(index);

@@ -79,17 +79,8 @@ fn results_are_awaited_for_as_long_as_the_run_took() {
 
 #[test]
 fn a_run_on_an_unreachable_machine_is_awaited_like_one_in_a_lost_region() {
-    // An origin of an earlier release would not wait, so the provider covers the first 15 minutes.
-    for (is_current, minutes, expected_runs) in [(true, 28, 1), (true, 33, 2), (false, 43, 1), (false, 63, 2)] {
+    for (minutes, expected_runs) in [(28, 1), (33, 2)] {
         let (mut net, provider, run) = running_for(30);
-        if is_current {
-            let origin = net.nodes[0].member;
-            net.nodes[provider]
-                .machine
-                .as_mut()
-                .unwrap()
-                .set_capabilities(origin, crate::capability::Capabilities::current());
-        }
         net.feed_host(provider, HostInput::Unreachable([run].into()));
         pass(&mut net, minutes);
         net.feed_host(provider, HostInput::Unreachable([].into()));
@@ -204,7 +195,6 @@ fn a_planned_stop_is_announced_to_a_counterparty_whose_connection_is_new_or_down
 
         let now = net.now();
         let machine = net.nodes[stopping].machine.as_mut().unwrap();
-        machine.set_capabilities(counterparty, crate::capability::Capabilities::current());
         machine.announce_stop(now, 1_800_000);
 
         let notices: Vec<_> = std::iter::from_fn(|| machine.poll_notice()).collect();
@@ -224,7 +214,6 @@ fn a_repeated_announcement_reaches_a_member_that_has_connected_meanwhile() {
 
     let now = net.now();
     let machine = net.nodes[0].machine.as_mut().unwrap();
-    machine.set_capabilities(idle, crate::capability::Capabilities::current());
     machine.announce_stop(now, 1_800_000);
 
     // This node has responded to itself. The test's network has lost the first notice to the provider.

@@ -4,7 +4,6 @@ use crate::pools::PoolService;
 use adapter_contract::sync::lock;
 use bytes::Bytes;
 use consensus_base::time::Monotonic;
-use consensus_core::capability::CATALOGUE;
 use consensus_core::catalogue::{Catalogue, Publisher, Report, Subscriber, Supply, Update};
 use consensus_core::catalogue::{FETCH_BYTES_MAX, FETCH_TIMEOUT_MS, REPORT_BYTES_MAX};
 use consensus_core::negotiation::{DigestPace, Negotiator};
@@ -69,14 +68,9 @@ impl Exchange {
         Monotonic(self.clock.elapsed().as_millis() as u64)
     }
 
-    /// Follows a member while it is connected and has a catalogue. Returns whether it is a connected older release.
-    pub fn check_peer(&mut self, member: MemberId) -> bool {
-        let has_catalogue = self.mesh.capabilities(member).map(|capabilities| capabilities.has(CATALOGUE));
-        self.subscriber.set_connected(self.now(), member, has_catalogue == Some(true));
-        if has_catalogue == Some(false) {
-            self.remove(member);
-        }
-        has_catalogue == Some(false)
+    /// Follows a member while it is connected.
+    pub fn check_peer(&mut self, member: MemberId) {
+        self.subscriber.set_connected(self.now(), member, self.mesh.capabilities(member).is_some());
     }
 
     /// Makes the next [`Self::check_peer`] start a fetch.

@@ -177,7 +177,7 @@ impl PoolService {
             .to_owned(),
             cordoned: digest.cordoned,
             draining: pool.draining,
-            disk_full: digest.is_disk_full(),
+            disk_full: digest.is_disk_full,
             down: digest.down,
             down_reason: pool.down_reason.clone(),
             currency: digest.price.currency.clone(),
@@ -185,7 +185,7 @@ impl PoolService {
             memory_gib_hour_micro: digest.price.memory_gib_hour_micro,
             chip_hour_micro: digest.price.chip_hour_micro,
             carbon_g_per_kwh: digest.carbon_g_per_kwh,
-            ready_in_s: digest.ready_in_ms().map(|ms| ms / 1000),
+            ready_in_s: digest.ready_in_ms.map(|ms| ms / 1000),
             runs: pool.runs,
             identifiers: digest.identifiers.iter().map(ToString::to_string).collect(),
             classes: digest

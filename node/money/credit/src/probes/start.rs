@@ -170,7 +170,7 @@ impl Credit {
             "it takes no new work".to_owned()
         } else if !pool.commands {
             "it runs only images, and a probe is a command".to_owned()
-        } else if let Some(lead_s) = pool.ready_in_ms().map(|ms| ms / 1000).filter(|lead_s| *lead_s >= deadline_s) {
+        } else if let Some(lead_s) = pool.ready_in_ms.map(|ms| ms / 1000).filter(|lead_s| *lead_s >= deadline_s) {
             let setting = if is_scheduled { "probes.deadline_s" } else { "--deadline" };
             format!("its lead time is {lead_s} s, and the probe's deadline {deadline_s} s; set a longer `{setting}`")
         } else if pin.member != self.parts.me && !is_currency(currency) {

@@ -30,7 +30,6 @@ use super::views::NegotiationGauges;
 use crate::records::TaskRecords;
 use arc_swap::ArcSwap;
 use consensus_base::time::{Monotonic, Now};
-use consensus_core::capability::Capabilities;
 use consensus_core::custody;
 use consensus_core::custody::Durability;
 use consensus_core::extension::{Extended, Extensions, tags};
@@ -134,7 +133,6 @@ pub(super) struct Driver {
     /// How long `writing` may wait for its sync.
     pub(super) sync_delay: Duration,
     pub(super) statements: Statements,
-    pub(super) capabilities: watch::Receiver<BTreeMap<MemberId, Capabilities>>,
     pub(super) written: PersistId,
     pub(super) synced: PersistId,
     pub(super) unsynced: VecDeque<(PersistId, (Vec<Record>, RowExtensions))>,
@@ -259,12 +257,6 @@ impl Driver {
         self.perform();
     }
 
-    pub(super) fn learn_capabilities(&mut self) {
-        for (member, capabilities) in self.capabilities.borrow_and_update().iter() {
-            self.machine.set_capabilities(*member, capabilities.clone());
-        }
-    }
-
     /// Handles one event. Returns false if the driver must stop.
     fn handle(&mut self, woken: LoopEvent) -> bool {
         let slept = asleep();
@@ -272,9 +264,6 @@ impl Driver {
             self.asleep = slept;
             tracing::info!("host resumed from suspension; renewing leases");
             self.input(Input::Woke);
-        }
-        if self.capabilities.has_changed().unwrap_or(false) {
-            self.learn_capabilities();
         }
         match woken {
             LoopEvent::Stop => return false,

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use consensus_base::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::capability::{Capabilities, EXTENSIONS};
 use consensus_core::extension::{Extended, Extensions};
 use consensus_core::negotiation::{Message, MessageClass, Progress, notice_frame, seal_extended_frames};
 use cpi::ids::MemberId;
@@ -13,7 +12,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
 
 /// Maximum distinct trace ids per peer and tick. A frame carries one trace id, so each needs its own frame; further
 /// messages share a frame without one.
@@ -28,29 +26,11 @@ pub trait PeerSender: Send + Sync {
     /// # Errors
     /// [`MeshError`] if the frame cannot be queued; nothing was sent.
     fn send_frame(&self, to: MemberId, class: StreamClass, frame: Bytes) -> Result<(), MeshError>;
-
-    /// Like [`Self::send_frame`], but drops the frame unless its connection's support for extensions equals `extended`.
-    fn send_frame_if(&self, to: MemberId, class: StreamClass, frame: Bytes, extended: bool) -> Result<(), MeshError> {
-        if extended { Ok(()) } else { self.send_frame(to, class, frame) }
-    }
-
-    /// The capabilities of the connected peers.
-    fn peer_capabilities(&self) -> watch::Receiver<BTreeMap<MemberId, Capabilities>> {
-        watch::channel(BTreeMap::new()).1
-    }
 }
 
 impl PeerSender for MeshHandle {
     fn send_frame(&self, to: MemberId, class: StreamClass, frame: Bytes) -> Result<(), MeshError> {
         self.send(to, class, frame)
-    }
-
-    fn send_frame_if(&self, to: MemberId, class: StreamClass, frame: Bytes, extended: bool) -> Result<(), MeshError> {
-        self.send_if(to, class, frame, EXTENSIONS, extended)
-    }
-
-    fn peer_capabilities(&self) -> watch::Receiver<BTreeMap<MemberId, Capabilities>> {
-        self.watch_capabilities()
     }
 }
 
@@ -81,40 +61,13 @@ pub fn send_now(peers: &dyn PeerSender, seal: &FrameSigner, to: MemberId, messag
         Some(MessageClass::RunEvent) => StreamClass::RunEvents,
         _ => StreamClass::Negotiation,
     };
-    send_readable(peers, to, class, messages, |messages| seal_extended_frames(to, messages, |body| seal.seal(body)))
-        .is_ok()
-}
-
-/// Queues `messages` in the form that the peer reads: with extensions, or without. While that is unknown, both forms are
-/// queued and the connection picks one.
-pub(super) fn send_readable<M: Clone>(
-    peers: &dyn PeerSender,
-    to: MemberId,
-    class: StreamClass,
-    messages: &[Extended<M>],
-    pack: impl Fn(&[Extended<M>]) -> Vec<Vec<u8>>,
-) -> Result<(), MeshError> {
-    if messages.iter().all(|message| message.extensions.is_empty()) {
-        return pack(messages).into_iter().try_for_each(|frame| peers.send_frame(to, class, frame.into()));
-    }
-    let send = |messages: &[Extended<M>], extended| {
-        pack(messages).into_iter().try_for_each(|frame| peers.send_frame_if(to, class, frame.into(), extended))
-    };
-    let reads_extensions = peers.peer_capabilities().borrow().get(&to).map(|known| known.has(EXTENSIONS));
-    if reads_extensions != Some(false) {
-        send(messages, true)?;
-    }
-    if reads_extensions != Some(true) {
-        let released: Vec<Extended<M>> =
-            messages.iter().filter_map(Extended::released).cloned().map(Extended::from).collect();
-        send(&released, false)?;
-    }
-    Ok(())
+    let frames = seal_extended_frames(to, messages, |body| seal.seal(body));
+    frames.into_iter().all(|frame| peers.send_frame(to, class, frame.into()).is_ok())
 }
 
 /// Queues a notice. If it is lost, the state machine repeats it.
 pub(super) fn send_notice(peers: &dyn PeerSender, to: MemberId, notice: Extensions) {
-    if let Err(error) = peers.send_frame_if(to, StreamClass::Negotiation, notice_frame(notice).into(), true) {
+    if let Err(error) = peers.send_frame(to, StreamClass::Negotiation, notice_frame(notice).into()) {
         tracing::debug!(member = %to, %error, "failed to send notice");
     }
 }

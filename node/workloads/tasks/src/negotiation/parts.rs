@@ -146,7 +146,6 @@ pub fn start_prepared(
         machine,
         clock: Instant::now(),
         asleep: asleep(),
-        capabilities: parts.peers.peer_capabilities(),
         peers: parts.peers,
         seal,
         read_model,
@@ -199,7 +198,6 @@ pub fn start_prepared(
     }
     prepare(&mut driver.machine);
     settings.into_iter().for_each(|input| driver.input(input));
-    driver.learn_capabilities();
     driver.machine.restore_extended(now, restored, &extensions);
     driver.input(Input::Pools(parts.pools));
     driver.input(Switch::Draining { on: draining }.input());

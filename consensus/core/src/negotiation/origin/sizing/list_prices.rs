@@ -157,11 +157,11 @@ impl<'a> QuotedClass<'a> {
     fn new(member: MemberId, region: &'a Region, wanted: Wanted<'a>, end: Timestamp) -> Self {
         let Wanted { pool, class, way, .. } = wanted;
         let terms = region.terms(pool);
-        let each = way.at(class.chip.as_ref(), class.volumes()).unwrap_or(way.base);
+        let each = way.at(class.chip.as_ref(), class.volumes).unwrap_or(way.base);
 
         // A work order or a new machine delays the start.
         let lead_time_ms = terms.and_then(|terms| terms.lead_time_s).unwrap_or(0).saturating_mul(1000);
-        let end = Timestamp(end.0.saturating_add(pool.ready_in_ms().unwrap_or(lead_time_ms)));
+        let end = Timestamp(end.0.saturating_add(pool.ready_in_ms.unwrap_or(lead_time_ms)));
 
         let coming = terms.and_then(|terms| terms.coming.as_deref());
         let rates = coming.map(|coming| coming.until(&class.name, end).collect()).unwrap_or_default();

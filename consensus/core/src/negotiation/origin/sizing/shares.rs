@@ -137,10 +137,10 @@ impl Origin {
         let request = RankingRequest { need: &floor, ..*request };
         let best = |(way, range): (&VariantNeed, &Range)| {
             let mut classes = self.suitable(&request, (way, features), project, |_| false);
-            classes.retain(|it| it.pool.ready_in_ms().zip(left_ms).is_none_or(|(ready, left)| ready <= left));
+            classes.retain(|it| it.pool.ready_in_ms.zip(left_ms).is_none_or(|(ready, left)| ready <= left));
             let sizes = classes.iter().map(|it| (it, it.available(range, &request)));
             let (_, mut size) = sizes.max_by_key(|(it, size)| {
-                let chances = (it.is_affordable(size, range, &request), !it.pool.down, it.pool.ready_in_ms().is_none());
+                let chances = (it.is_affordable(size, range, &request), !it.pool.down, it.pool.ready_in_ms.is_none());
                 (chances, size.memory_bytes, size.cpu_milli, size.storage_bytes)
             })?;
             if let Some(Project { account, .. }) = project {

@@ -4,7 +4,6 @@
 //! or charged. Each change is stored, so a restart gives nothing away.
 
 use super::{Claim, Place};
-use crate::capability::CONTINUATION;
 use crate::extension::{Extensions, tags};
 use crate::negotiation::continuation::{KeptServers, WaitingGang};
 use crate::negotiation::message::Attempt;
@@ -35,13 +34,11 @@ pub(super) struct GangWait {
 
 impl Provider {
     /// Keeps the servers of a run that is ending, if it is a gang's. Its origin releases them unless it continues.
-    pub(in crate::negotiation::provider) fn keep_servers(&mut self, now: Now, run: Attempt, out: &Outbox) {
+    pub(in crate::negotiation::provider) fn keep_servers(&mut self, now: Now, run: Attempt) {
         let Some(lease) = self.leases.get(&run) else { return };
         let record = &lease.record;
 
-        // After a restart, the origin may not have connected yet.
-        let is_unknown = lease.is_restored && !out.capabilities.contains_key(&record.origin);
-        if record.seats.others.is_empty() || !(is_unknown || out.supports(record.origin, CONTINUATION)) {
+        if record.seats.others.is_empty() {
             return;
         }
 
