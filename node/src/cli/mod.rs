@@ -18,8 +18,8 @@ pub(crate) use daemon::announced;
 
 use clap::{Parser, Subcommand};
 use node_cli::program::{self, UserVerb};
+use node_cli::{CliError, Context, Exit, Global, block_on, version};
 use node_cli::{adapter, config, dict, doctor, id, member, region, resource, vault};
-use node_cli::{block_on, version};
 use node_commands::WithRemovals;
 use std::process::ExitCode;
 
