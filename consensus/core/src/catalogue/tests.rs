@@ -3,7 +3,7 @@
 use super::wire::{self, FetchResponse, Manifest, Pages};
 use super::*;
 use crate::extension::{Extended, Extensions, Tag};
-use crate::negotiation::{Digest, DigestPace, Shape};
+use crate::negotiation::{DigestPace, Shape};
 use bytes::Bytes;
 use consensus_base::time::Monotonic;
 use cpi::ids::{MemberId, StableKey};

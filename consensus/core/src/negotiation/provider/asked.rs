@@ -236,7 +236,7 @@ impl Provider {
                 return;
             }
         };
-        let charging = self.charging_terms(now.wall, &ask.need, &fit);
+        let charging = self.charging_terms(now.wall, from, &ask.need, &fit);
         let spot = fit.spot;
         match ask.mode {
             AskMode::Quote => {
@@ -399,7 +399,7 @@ impl Provider {
         match picked {
             Ok(fit) => {
                 let task = LeasedTask { document: award.document, custodians: award.custodians, profile };
-                let charging = self.charging_terms(now.wall, &award.need, &fit);
+                let charging = self.charging_terms(now.wall, from, &award.need, &fit);
                 self.commit_fit(&wanted.claim, attempt, &award.need, (fit, charging), task, rng, out);
             }
             Err(Refusal { reason: why, retry_ms, .. }) => {

@@ -4,7 +4,6 @@ use super::net::Net;
 use super::{submission, task, task_id};
 use crate::negotiation::*;
 use consensus_base::time::Timestamp;
-use cpi::ids::MemberId;
 use cpi::resource::PriceList;
 use std::sync::Arc;
 

@@ -4,7 +4,6 @@ use super::net::Net;
 use super::{submission, task_id};
 use crate::negotiation::*;
 use consensus_gang::{EndCause, Verdict};
-use cpi::ids::MemberId;
 use cpi::reason::ReasonCode::{self, DiskFull, ExitNonzero, RunLost, TimeLimit};
 use cpi::task::job::JobFeatures;
 use rand::{RngExt as _, SeedableRng as _};

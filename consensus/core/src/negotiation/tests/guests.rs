@@ -50,7 +50,7 @@ fn a_full_region_declines_and_closes_its_pools_until_it_has_space() {
     let declines = |net: &Net| net.provider(1).provider().stats().declines.get(&ReasonCode::DiskFull).copied();
     assert_eq!(declines(&net), Some(1));
     let digest = net.provider(1).digest(1, 1);
-    assert!(digest.draining && digest.pools[0].is_disk_full() && !digest.pools[0].cordoned);
+    assert!(digest.draining && digest.pools[0].is_disk_full && !digest.pools[0].cordoned);
     net.gossip();
     assert_eq!((submit(&mut net, 2, 1), declines(&net)), (Some(2), Some(1)), "it is not asked again");
     let refusals = &net.nodes[0].disk.decisions.last().expect("a decision").refusals;

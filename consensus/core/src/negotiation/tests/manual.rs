@@ -47,10 +47,10 @@ fn the_digest_carries_the_lead_time_and_the_queue() {
     let mut net = market(3 * DAY, &[(1, 0)]);
     submit(&mut net, 1, &TaskSpec { objective: Objective::Cost, ..task() });
     let pool = |net: &Net, index| net.provider(index).digest(0, 0).pools.remove(0);
-    assert_eq!((pool(&net, 1).ready_in_ms(), pool(&net, 1).waiting()), (Some(3 * DAY), 1));
-    assert_eq!(pool(&net, 2).ready_in_ms(), None);
+    assert_eq!((pool(&net, 1).ready_in_ms, pool(&net, 1).waiting), (Some(3 * DAY), 1));
+    assert_eq!(pool(&net, 2).ready_in_ms, None);
     net.make_manual(1, u64::MAX);
-    assert_eq!((pool(&net, 1).ready_in_ms().map(|ms| ms / DAY), pool(&net, 1).waiting()), (Some(48), 1));
+    assert_eq!((pool(&net, 1).ready_in_ms.map(|ms| ms / DAY), pool(&net, 1).waiting), (Some(48), 1));
 }
 
 #[test]
