@@ -287,3 +287,35 @@ fn a_cancellation_around_the_end_of_an_outage_ends_the_run() {
         }
     }
 }
+
+/// Both sides of the cut wait for each other. The side of 0.5.0 is made to do so by notices, which `make upgrade-test` covers.
+#[test]
+fn a_run_lasts_through_an_upgrade_in_every_order() {
+    for provider in [0, 1] {
+        for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            let (mut world, id) = Case { provider, run_ms: 3_000 * MINUTE_MS, ..CASE }.start();
+
+            for count in 1..=order.len() {
+                let (upgraded, late) = order.split_at(count);
+                world.stop(order[count - 1], STOP_MS);
+                world.heal();
+                world.cut(upgraded, late);
+                world.restart(order[count - 1]);
+
+                // Longer than a planned stop, the replacement of a custodian and the wait for a run of this age.
+                for _ in 0..60 * 12 {
+                    for (side, others) in [(upgraded, late), (late, upgraded)] {
+                        let others = others.iter().map(|at| MemberId(*at as u64 + 1)).collect();
+                        for at in side {
+                            world.update(*at, |machine, now| drop(machine.wait_for_members(now, &others)));
+                        }
+                    }
+                    assert!(runs_for(&mut world, id, 5_000), "provider {provider}, {upgraded:?} upgraded");
+                }
+            }
+
+            pass(&mut world, 1);
+            assert_eq!((runs(&world, id), world.holder(0, id)), (1, Some(provider)), "{order:?}");
+        }
+    }
+}
