@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Builds `causeway` from an earlier commit, once, and prints the program's path.
+# Builds `causeway` from an earlier commit, once, and prints the program's path. The programs that outlast an upgrade of
+# the node are beside it: the supervisor, the runner and the local plugin.
 #
 #   scripts/old-release.sh COMMIT
-#   WITH_API=1           also list its public Rust items, in api.txt.xz beside the program
 #   CAUSEWAY_CACHE=DIR   the cache folder (default: ~/.cache/causeway)
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -15,11 +15,15 @@ commit=$(git rev-parse --quiet --verify "${1:?name a commit}^{commit}") \
   || { say "this clone has no commit $1: run 'git fetch --unshallow', or pass OLD=path/to/causeway"; exit 1; }
 cache=$(realpath -m "${CAUSEWAY_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/causeway}")
 folder=$cache/release-$commit
-program=$folder/causeway
+programs=(causeway causeway-run-supervisor causeway-runner causeway-adapter-local)
 
-api=$folder/api.txt.xz
+is_built() {
+  for name in "${programs[@]}"; do
+    [ -x "$folder/$name" ] || return 1
+  done
+}
 
-if [[ ! -x $program || (-n ${WITH_API:-} && ! -f $api) ]]; then
+if ! is_built; then
   say "building $1 in $folder, once"
   mkdir -p "$folder/source"
   git archive "$commit" | tar -xm -C "$folder/source"
@@ -43,14 +47,14 @@ if [[ ! -x $program || (-n ${WITH_API:-} && ! -f $api) ]]; then
     say "no prebuilt RocksDB fits this commit, so it is compiled too"
   fi
 
-  check_api=$PWD/scripts/api/check.py
   (
     cd "$folder/source"
     export CARGO_TARGET_DIR=$folder/target CARGO_INCREMENTAL=0
-    cargo build "${options[@]}" --workspace --bin causeway
-    [[ -z ${WITH_API:-} || -f $api ]] || CARGO="cargo ${options[*]@Q}" python3 -B "$check_api" --record "$api"
+    cargo build "${options[@]}" --workspace "${programs[@]/#/--bin=}"
   ) >&2
-  mv "$folder/target/debug/causeway" "$program"
+  for name in "${programs[@]}"; do
+    mv "$folder/target/debug/$name" "$folder/$name"
+  done
   rm -rf "$folder/source" "$folder/target"
 fi
-printf '%s\n' "$program"
+printf '%s\n' "$folder/causeway"

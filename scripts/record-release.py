@@ -77,12 +77,6 @@ def run_recording_tests(program: Path, draft: Path) -> None:
     output_of("scripts/cargo.py", "nextest", "run", "--workspace", *selection, **variables)
 
 
-def clear_additions() -> None:
-    """Keeps the file's first paragraph, which explains it."""
-    path = RELEASED / "api-additions.txt"
-    path.write_text(path.read_text().partition("\n\n")[0].rstrip() + "\n")
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("commit", help="the released commit")
@@ -99,19 +93,17 @@ def main() -> None:
 
     # With different versions, the two builds share their dependencies.
     begin_next_version(version)
-    program = Path(output_of("scripts/old-release.sh", commit, WITH_API="1"))
+    program = Path(output_of("scripts/old-release.sh", commit))
 
     with tempfile.TemporaryDirectory() as temporary:
         draft = Path(temporary) / commit
         draft.mkdir()
-        shutil.copyfile(program.with_name("api.txt.xz"), draft / "api.txt.xz")
         if arguments.archive:
             copy_data(arguments.archive, draft)
 
         run_recording_tests(program, draft)
         shutil.move(draft, RELEASED)
 
-    clear_additions()
     (RELEASED / "last-release").write_text(f"{commit}\n")
     print(f"Recorded {version} in tests/released/{commit}. Run `make upgrade-test` and `.ci/run`, and commit.")
 

@@ -1,9 +1,11 @@
 //! The two compatibility promises: programs written against a release keep working, and its data opens whole.
 
+mod archive;
 mod configuration;
 mod formats;
 mod reading;
 mod record;
+mod recovery;
 mod released_ring;
 mod stored_data;
 pub(crate) mod upgrade;

@@ -6,6 +6,9 @@ use cpi::ids::ContentDigest;
 use e2e::ring::items;
 use serde_json::{Value, json};
 
+/// Starts the name of a task that was running in Dalian when the nodes stopped.
+pub(super) const INTERRUPTED: &str = "interrupted";
+
 /// The commands whose lists of names are recorded from 0.3.0 on.
 const NAME_LISTS: &[&str] = &[
     "data list",
@@ -62,6 +65,15 @@ impl ReleasedRing {
                 found["array"] = json!([task["state"], self.text("beijing", &["task", "logs", "sweep.2"])]);
                 continue;
             }
+            if name.starts_with("grid") {
+                let log = self.text("beijing", &["task", "logs", &format!("{name}.1")]);
+                found[format!("sweep {name}")] = json!([status(), log]);
+                continue;
+            }
+            if name.starts_with(INTERRUPTED) {
+                found["continued"][name] = self.read_continued(name);
+                continue;
+            }
             if name == "pending-after" {
                 self.wait_until("the dependent task succeeds", || status()["state"] == "succeeded");
                 found["dependent runs"] = true.into();
@@ -88,6 +100,17 @@ impl ReleasedRing {
             found["files"] = self.read_files();
         }
         found
+    }
+
+    /// Waits until an interrupted task has succeeded, and returns what its last run found in its checkpoint and input.
+    pub fn read_continued(&self, name: &str) -> Value {
+        self.text("beijing", &["task", "wait", name, "--timeout", "3m"]);
+        let task = self.json("beijing", &["task", "status", name]);
+        assert_eq!(task["state"], "succeeded", "{task}");
+
+        self.text("beijing", &["task", "artifacts", name, "--output", name]);
+        let report = std::fs::read_to_string(self.path().join(name).join("report")).unwrap();
+        json!({ "id": task["id"], "runs": task["runs"], "report": report })
     }
 
     /// The kinds of data that 0.3.0 added. Runs a task that reads a checkpoint, a volume and a dataset.

@@ -4,38 +4,101 @@
 //! object, in each format that the program leaves behind.
 
 use super::Release;
-use super::released_ring::ReleasedRing;
+use super::reading::INTERRUPTED;
+use super::recovery::AFTER_BACKUP;
+use super::released_ring::{BACKUP, ReleasedRing, STANDBY};
 use super::upgrade::old_program;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Writes objects in the release's own formats. A feature that stores a new kind of object creates one here, and reads
-/// it in `reading.rs`.
-fn add_data(ring: &ReleasedRing, time: Timestamp) {
-    let run = |line: &str, rest: &[&str]| ring.text("beijing", &[&line.split(' ').collect::<Vec<_>>(), rest].concat());
+/// FastCDC finds a boundary at this line. A file that repeats it consists of equal chunks of the least size, which a
+/// store keeps once.
+const REPEATED_LINE: &str = "a repeated line 1311599\n";
+const LINES_IN_A_CHUNK: usize = 10_925;
 
-    run("data get corpus corpus", &[]);
-    std::fs::write(ring.path().join("corpus/small.txt"), format!("written at {time}\n")).unwrap();
-    run("data put corpus corpus", &[]);
+/// The first run saves a checkpoint and never ends. Only a run that starts from that checkpoint succeeds.
+const INTERRUPTED_SCRIPT: &str = r#"
+if [ -z "$CAUSEWAY_CHECKPOINT_RESTORED" ]; then
+    mkdir -p state && echo step-1 > state/s && exec sleep 86400
+fi
+cat state/s > report && cksum repeated.txt >> report
+"#;
 
-    let name = format!("written-{}", time.as_second());
-    let script = "mkdir -p model state && seq 100000 > model/weights && date > state/s && wc -l model/weights";
-    run(
-        "run -q --no-workdir --fetch model --output fetched-model --checkpoint state --name",
-        &[&name, "--", "sh", "-c", script],
-    );
+/// Runs a command in Beijing. `line` is split at spaces, and `rest` is not.
+fn run(ring: &ReleasedRing, line: &str, rest: &[&str]) {
+    ring.text("beijing", &[&line.split(' ').collect::<Vec<_>>(), rest].concat());
 }
 
-fn stored(ring: &ReleasedRing, last: &Release) -> Value {
+/// Writes objects in the release's own formats. A feature that stores a new kind of object creates one here, and reads
+/// it in `reading.rs`. Keep them small: stored files are encrypted, and up to three regions have a copy.
+fn add_data(ring: &mut ReleasedRing, time: Timestamp) {
+    let suffix = time.as_second();
+
+    // This raises the ring to version 8, at which large uploads get list names.
+    run(ring, "member policy --notice-period 365d", &[]);
+
+    std::fs::create_dir(ring.path().join("remarks")).unwrap();
+    std::fs::write(ring.path().join("remarks/small.txt"), format!("written at {time}\n")).unwrap();
+    run(ring, "data put remarks remarks", &[]);
+
+    let script = "mkdir -p model state && seq 1000 > model/weights && date > state/s && wc -l model/weights";
+    let options = "--no-workdir --fetch model --output fetched-model --checkpoint state";
+    run(ring, &format!("run -q --name written-{suffix} {options} -- sh -c"), &[script]);
+    run(ring, &format!("run -q --name grid-{suffix} --no-workdir --sweep lr=0.1,0.01 -- echo {{lr}}"), &[]);
+
+    ring.start_standby();
+    add_backup_and_escrow(ring, suffix);
+    add_running_task(ring, suffix);
+
+    ring.wait_until("the standby would take over", || {
+        let output = ring.run(&["--data-dir", &format!("ring/{STANDBY}"), "standby", "status", "-o", "json"]);
+        let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        status["in_sync"] == true && status["automatic"] == true
+    });
+}
+
+fn add_backup_and_escrow(ring: &ReleasedRing, suffix: i64) {
+    run(ring, &format!("backup {BACKUP}"), &[]);
+
+    run(ring, &format!("user create {AFTER_BACKUP}-{suffix}"), &[]);
+    // The response waits until the escrow has the volume, and so the user too.
+    run(ring, &format!("volume create {AFTER_BACKUP}-{suffix} --size 64MiB"), &[]);
+}
+
+/// Leaves a task running in Dalian, with a checkpoint and a list-named input.
+fn add_running_task(ring: &ReleasedRing, suffix: i64) {
+    std::fs::write(ring.path().join("repeated.txt"), REPEATED_LINE.repeat(32 * LINES_IN_A_CHUNK)).unwrap();
+
+    let name = format!("{INTERRUPTED}-{suffix}");
+    let options = "--in dalian --max-runtime 1d --no-workdir --input repeated.txt --checkpoint state --fetch report";
+    run(ring, &format!("run -q --detach --name {name} {options} -- sh -c"), &[INTERRUPTED_SCRIPT]);
+
+    ring.wait_until("the running task has a checkpoint", || {
+        let task = ring.json("beijing", &["task", "status", &name]);
+        task["state"] == "running" && task["checkpoint"].is_object()
+    });
+}
+
+fn stored(ring: &ReleasedRing, last: &Release, time: Timestamp) -> Value {
     let mut stored = ring.read_accounts(last.expected()["stored"]["lists"].as_object().unwrap().keys());
 
-    // An open statement and a volume's rent keep growing.
+    // An open statement, a volume's rent and the cost of the interrupted task keep growing.
     let lists = &mut stored["lists"];
-    lists["beijing statements"].as_array_mut().unwrap().retain(|row| row["state"] == "agreed");
+    for statements in ["beijing statements", "dalian statements"] {
+        lists[statements].as_array_mut().unwrap().retain(|row| row["state"] == "agreed");
+    }
+    let running =
+        ring.json("beijing", &["task", "status", &format!("{INTERRUPTED}-{}", last.recorded_at().as_second())]);
     for receipts in ["beijing receipts", "dalian receipts"] {
-        lists[receipts].as_array_mut().unwrap().retain(|row| row["kind"] != "volume");
+        lists[receipts].as_array_mut().unwrap().retain(|row| row["kind"] != "volume" && row["task"] != running["id"]);
+    }
+
+    // Entries that are written after the start differ each time.
+    for entries in ["beijing ledger/entries", "dalian ledger/entries"] {
+        let is_archived = |row: &Value| row["written_at"].as_str().unwrap().parse::<Timestamp>().unwrap() < time;
+        lists[entries].as_array_mut().unwrap().retain(is_archived);
     }
 
     stored.as_object_mut().unwrap().append(ring.read_all().as_object_mut().unwrap());
@@ -115,9 +178,9 @@ fn record_the_release() {
     let last = Release::last();
 
     if !archive.exists() {
-        let ring = ReleasedRing::start(program, &last.file("data.tar.xz"), last.recorded_at());
-        add_data(&ring, last.recorded_at());
-        ring.archive(&archive);
+        let mut ring = ReleasedRing::start(program, &last.file("data.tar.xz"), last.recorded_at());
+        add_data(&mut ring, last.recorded_at());
+        ring.archive(&last, &archive);
 
         let later = last.recorded_at() + SignedDuration::from_hours(1);
         std::fs::write(folder.join("recorded-at"), format!("{later}\n")).unwrap();
@@ -125,7 +188,7 @@ fn record_the_release() {
 
     let time = std::fs::read_to_string(folder.join("recorded-at")).unwrap().trim().parse().unwrap();
     let ring = ReleasedRing::start(program, &archive, time);
-    let expected = json!({ "stored": stored(&ring, &last), "names": names(&ring) });
+    let expected = json!({ "stored": stored(&ring, &last, time), "names": names(&ring) });
     std::fs::write(folder.join("expected.json"), format!("{expected:#}\n")).unwrap();
 
     let config = ring.run(&["config", "print"]);

@@ -1,5 +1,6 @@
 //! Three nodes on the data folders of a release, with their clocks set back to the time of its recording.
 
+use super::{Release, archive};
 use e2e::ports::Port;
 use e2e::ring::{WAIT_TIMEOUT, kill_runs_below};
 use jiff::Timestamp;
@@ -12,6 +13,12 @@ use std::process::{Child, Command, Output};
 use std::time::{Duration, Instant};
 
 pub(super) const REGIONS: [&str; 3] = ["beijing", "dalian", "jinhua"];
+/// The name of the data folder of Beijing's standby.
+pub(super) const STANDBY: &str = "standby";
+/// A backup of Beijing.
+pub(super) const BACKUP: &str = "conf/beijing-backup.tar";
+/// The standby's index in the lists of ports, after the regions.
+const STANDBY_AT: usize = 3;
 /// The gateway's port in the archives.
 const RECORDED_PORT: &str = ":25485";
 
@@ -31,53 +38,104 @@ fn shifted_clock(folder: &Path, time: Timestamp) -> PathBuf {
 pub(super) struct ReleasedRing {
     program: PathBuf,
     folder: tempfile::TempDir,
+    /// The library that shifts the clock of the nodes and the CLI.
+    clock: PathBuf,
     nodes: Vec<Child>,
-    http: [Port; 3],
-    mesh: [Port; 3],
+    http: [Port; 4],
+    mesh: [Port; 4],
+    standby_link: [Port; 4],
     gateway: Port,
+    standby_gateway: Port,
 }
 
 impl ReleasedRing {
     pub fn start(program: &Path, archive: &Path, time: Timestamp) -> Self {
-        let ports = || REGIONS.map(|_| Port::take().unwrap());
-        let mut ring = Self {
+        let mut ring = Self::unpack(program, archive, time);
+        ring.start_nodes();
+        ring
+    }
+
+    /// Prepares the folders, and starts no node.
+    pub fn unpack(program: &Path, archive: &Path, time: Timestamp) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        // Runs have user ids of their own and must reach their folders.
+        std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+        archive::unpack(archive, folder.path());
+
+        let gateway = Port::take().unwrap();
+        let config = folder.path().join("conf/beijing.toml");
+        let moved = std::fs::read_to_string(&config).unwrap().replace(RECORDED_PORT, &format!(":{}", gateway.number));
+        std::fs::write(config, moved).unwrap();
+
+        let ports = || std::array::from_fn(|_| Port::take().unwrap());
+        Self {
             program: program.to_owned(),
-            folder: tempfile::tempdir().unwrap(),
+            clock: shifted_clock(folder.path(), time),
+            folder,
             nodes: Vec::new(),
             http: ports(),
             mesh: ports(),
-            gateway: Port::take().unwrap(),
-        };
-        let folder = ring.folder.path();
-        // Runs have user ids of their own and must reach their folders.
-        std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let mut tar = Command::new("tar");
-        // On the machine that recorded the archive, the stored time would show that the clock was set back.
-        tar.arg("--exclude=clock.json");
-        assert!(tar.arg("-xJf").arg(archive).arg("--no-same-owner").current_dir(folder).status().unwrap().success());
-
-        let config = folder.join("conf/beijing.toml");
-        let moved =
-            std::fs::read_to_string(&config).unwrap().replace(RECORDED_PORT, &format!(":{}", ring.gateway.number));
-        std::fs::write(config, moved).unwrap();
-        let address = |at: usize| format!("/ip4/127.0.0.1/udp/{}/quic-v1", ring.mesh[at].number);
-        let clock = shifted_clock(folder, time);
-        for (at, region) in REGIONS.iter().enumerate() {
-            let peers = REGIONS.iter().enumerate().filter(|(other, _)| *other != at);
-            let peers: Vec<String> = peers.map(|(other, name)| format!("{name} = \"{}\"", address(other))).collect();
-            let mut node = Command::new(program);
-            node.env("LD_PRELOAD", &clock)
-                .args(["node", "--config", &format!("conf/{region}.toml")])
-                .args(["--set", &format!("http.listen=127.0.0.1:{}", ring.http[at].number)])
-                .args(["--set", &format!("mesh.listen=[\"{}\"]", address(at))])
-                .args(["--set", &format!("mesh.dial_map={{ {} }}", peers.join(", "))])
-                .env("CAUSEWAY_NODES_DIR", folder.join("nodes"))
-                .stderr(std::fs::File::create(folder.join(format!("{region}.log"))).unwrap())
-                .current_dir(folder);
-            ring.nodes.push(node.spawn().unwrap());
+            standby_link: ports(),
+            gateway,
+            standby_gateway: Port::take().unwrap(),
         }
-        ring.wait_until("all nodes are ready", || (0..3).all(|at| ring.fetch(at, "/readyz").is_some()));
-        ring
+    }
+
+    /// Starts one node in each region, and waits until they are ready.
+    pub fn start_nodes(&mut self) {
+        for (at, region) in REGIONS.iter().enumerate() {
+            self.start_node(region, &self.node_options(at));
+        }
+        self.wait_until("all nodes are ready", || (0..3).all(|at| self.fetch(at, "/readyz").is_some()));
+    }
+
+    /// Gives Beijing a new standby, in place of any that the archive had.
+    pub fn start_standby(&mut self) {
+        let data_dir = self.path().join("ring").join(STANDBY);
+        if data_dir.exists() {
+            std::fs::remove_dir_all(data_dir).unwrap();
+            // This fails until the registry has recorded the loss.
+            let remove = ["--data-dir", "ring/beijing", "standby", "remove", "--yes"];
+            self.wait_until("the earlier standby is removed", || self.run(&remove).status.success());
+        }
+
+        let token = self.text("beijing", &["standby", "invite", "-q"]);
+        let options = self.node_options(STANDBY_AT);
+        let join = ["standby", "join", token.trim()].into_iter().chain(options.iter().map(String::as_str));
+        self.output(&join.collect::<Vec<_>>());
+        self.start_node(STANDBY, &options);
+    }
+
+    /// The configuration file of the node with index `at`, and this ring's addresses.
+    fn node_options(&self, at: usize) -> Vec<String> {
+        let region = if at == STANDBY_AT { REGIONS[0] } else { REGIONS[at] };
+        let address = |at: usize| format!("/ip4/127.0.0.1/udp/{}/quic-v1", self.mesh[at].number);
+        let peers = REGIONS.iter().enumerate().filter(|(_, name)| **name != region);
+        let peers: Vec<String> = peers.map(|(other, name)| format!("{name} = \"{}\"", address(other))).collect();
+
+        let mut options = vec![
+            format!("--config=conf/{region}.toml"),
+            format!("--set=http.listen=127.0.0.1:{}", self.http[at].number),
+            format!("--set=mesh.listen=[\"{}\"]", address(at)),
+            format!("--set=mesh.dial_map={{ {} }}", peers.join(", ")),
+            format!("--set=standby.listen=127.0.0.1:{}", self.standby_link[at].number),
+        ];
+        if at == STANDBY_AT {
+            options.push(format!("--set=data.dir=ring/{STANDBY}"));
+            options.push(format!("--set=adapters.desk.listen=127.0.0.1:{}", self.standby_gateway.number));
+        }
+        options
+    }
+
+    fn start_node(&mut self, name: &str, options: &[String]) {
+        let mut node = Command::new(&self.program);
+        node.arg("node")
+            .args(options)
+            .env("LD_PRELOAD", &self.clock)
+            .env("CAUSEWAY_NODES_DIR", self.path().join("nodes"))
+            .stderr(std::fs::File::create(self.path().join(format!("{name}.log"))).unwrap())
+            .current_dir(self.path());
+        self.nodes.push(node.spawn().unwrap());
     }
 
     pub fn path(&self) -> &Path {
@@ -116,7 +174,7 @@ impl ReleasedRing {
     /// Runs the nodes' own program in the ring's folder, without the developer's contexts.
     pub fn run(&self, arguments: &[&str]) -> Output {
         let mut command = Command::new(&self.program);
-        command.args(arguments).current_dir(self.path());
+        command.args(arguments).env("LD_PRELOAD", &self.clock).current_dir(self.path());
         command.env("XDG_CONFIG_HOME", self.path().join("user")).env("XDG_STATE_HOME", self.path().join("user"));
         for name in ["CAUSEWAY_ADDR", "CAUSEWAY_TOKEN", "CAUSEWAY_CONTEXT"] {
             command.env_remove(name);
@@ -125,7 +183,12 @@ impl ReleasedRing {
     }
 
     pub fn text(&self, region: &str, arguments: &[&str]) -> String {
-        let output = self.run(&[&["--data-dir", &format!("ring/{region}")], arguments].concat());
+        self.output(&[&["--data-dir", &format!("ring/{region}")], arguments].concat())
+    }
+
+    /// What a command prints, which must succeed.
+    pub fn output(&self, arguments: &[&str]) -> String {
+        let output = self.run(arguments);
         assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     }
@@ -134,27 +197,22 @@ impl ReleasedRing {
         serde_json::from_str(&self.text(region, &[arguments, &["-o", "json"]].concat())).unwrap()
     }
 
-    /// Stops the nodes, and archives their configuration and what lasts of their data folders.
-    pub fn archive(mut self, file: &Path) {
-        for node in &mut self.nodes {
-            kill(Pid::from_raw(node.id().try_into().unwrap()), Signal::SIGTERM).unwrap();
-            assert!(node.wait().unwrap().success());
+    /// Ends all nodes and runs as a power failure would, and archives the configuration and the data folders.
+    pub fn archive(mut self, previous: &Release, file: &Path) {
+        // No node may see another one end: the standby would take over, or be marked as out of sync.
+        for node in &self.nodes {
+            kill(Pid::from_raw(node.id().try_into().unwrap()), Signal::SIGSTOP).unwrap();
         }
         kill_runs_below(self.path());
+        for mut node in self.nodes.drain(..) {
+            node.wait().unwrap();
+        }
 
         let config = self.path().join("conf/beijing.toml");
         let moved = std::fs::read_to_string(&config).unwrap();
         std::fs::write(config, moved.replace(&format!(":{}", self.gateway.number), RECORDED_PORT)).unwrap();
 
-        let mut tar = Command::new("tar");
-        tar.args(["--sparse", "-cJf"]).arg(file).current_dir(self.path());
-        tar.args(["ballast", "LOG", "LOG.old.*", "node.json", "lock"].map(|name| format!("--exclude={name}")));
-        for region in REGIONS {
-            let runs = std::fs::read_dir(self.path().join(format!("ring/{region}/runs"))).unwrap();
-            let names = runs.map(|entry| entry.unwrap().file_name()).filter(|name| name != "volumes");
-            tar.args(names.map(|name| format!("--exclude=ring/{region}/runs/{}", name.display())));
-        }
-        assert!(tar.args(["conf", "ring"]).status().unwrap().success());
+        archive::pack(self.path(), previous, file);
     }
 }
 

@@ -1,0 +1,75 @@
+//! A region that has lost its node continues from the standby or the backup that a release wrote.
+
+use super::Release;
+use super::released_ring::{BACKUP, ReleasedRing, STANDBY};
+use e2e::ring::{binary, items};
+use serde_json::{Value, json};
+
+/// Starts the names of the objects that only the escrow has, because they are newer than the backup.
+pub(super) const AFTER_BACKUP: &str = "after-backup";
+
+/// 0.5.0 and all later releases.
+fn releases_with_a_standby_and_a_backup() -> Vec<Release> {
+    let first = Release("fa05151".to_owned()).recorded_at();
+    Release::all().into_iter().filter(|release| release.recorded_at() >= first).collect()
+}
+
+/// The release's data, without the folder of Beijing's active node. No node runs yet.
+fn without_the_active_node(release: &Release) -> ReleasedRing {
+    println!("opening the data of {}", release.0);
+    let ring = ReleasedRing::unpack(&binary("causeway").unwrap(), &release.file("data.tar.xz"), release.recorded_at());
+    std::fs::remove_dir_all(ring.path().join("ring/beijing")).unwrap();
+    ring
+}
+
+fn assert_has_the_users_and_ended_tasks(ring: &ReleasedRing, stored: &Value) {
+    let names = |users: &[Value]| users.iter().map(|user| user["name"].to_string()).collect::<Vec<_>>();
+    let users = names(&items(&ring.json("beijing", &["user", "list"])));
+    assert_eq!(users, names(stored["lists"]["beijing users"].as_array().unwrap()));
+    assert!(users.iter().any(|name| name.contains(AFTER_BACKUP)), "{users:?}");
+
+    for (key, released) in stored.as_object().unwrap().iter().filter(|(key, _)| key.starts_with("task ")) {
+        let task = ring.json("beijing", &["task", "status", released["id"].as_str().unwrap()]);
+        assert_eq!((&task["name"], &task["state"]), (&released["name"], &released["state"]), "{key}");
+    }
+
+    let storage: Value = serde_json::from_str(&ring.fetch(0, "/v1/storage").unwrap()).unwrap();
+    assert_eq!(storage["damaged_rows"], json!({}));
+}
+
+#[test]
+fn a_released_standby_takes_over_with_the_regions_tasks() {
+    for release in releases_with_a_standby_and_a_backup() {
+        let mut ring = without_the_active_node(&release);
+        std::fs::rename(ring.path().join("ring").join(STANDBY), ring.path().join("ring/beijing")).unwrap();
+        ring.start_nodes();
+        assert_eq!(ring.json("beijing", &["standby", "status"])["role"], "active");
+
+        let stored = &release.expected()["stored"];
+        assert_has_the_users_and_ended_tasks(&ring, stored);
+        for (name, released) in stored["continued"].as_object().unwrap() {
+            assert_eq!(&ring.read_continued(name), released, "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_released_backup_passes_a_drill_and_is_restored_with_its_escrow() {
+    for release in releases_with_a_standby_and_a_backup() {
+        let mut ring = without_the_active_node(&release);
+        ring.output(&["restore", BACKUP, "--drill"]);
+        ring.output(&["restore", BACKUP, "--config", "conf/beijing.toml"]);
+        ring.start_nodes();
+
+        let report = || ring.json("beijing", &["restore", "--status"]);
+        ring.wait_until("the restored node has caught up", || report()["finished"] == true);
+        assert_eq!(report()["objects"], "recovered");
+
+        let stored = &release.expected()["stored"];
+        assert_has_the_users_and_ended_tasks(&ring, stored);
+        let volumes = ring.text("beijing", &["volume", "list", "-o", "name"]);
+        for name in stored["files"]["volume list"].as_array().unwrap() {
+            assert!(volumes.lines().any(|volume| volume == name), "{name} is not among {volumes}");
+        }
+    }
+}
