@@ -1,4 +1,4 @@
-//! The part of `consensus_core::legacy` that lower crates need: the encoding of a [`Reason`], and of executable outputs.
+//! The binary encoding of a [`Reason`], and the marker of executable outputs. Signed outcomes contain both.
 //!
 //! Release 0.1.0 cannot decode a code that was added after it. Binary formats therefore carry the closest released code,
 //! with the actual one in front of the detail, as in `[image_missing] manifest unknown`. Decoding reverses this.

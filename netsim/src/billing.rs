@@ -15,7 +15,7 @@ use consensus_billing::period::Calendar;
 use consensus_billing::receipt::{Ground, Message, SignedReceipt};
 use consensus_billing::run::{Run, Side};
 use consensus_billing::{Billing, Config, DAY_MS, Identity, Observation, SettlementConfig, store};
-use consensus_core::negotiation::{Attempt, ChargedRun, CheckpointMark, Record, RowExtensions, RunNotice};
+use consensus_core::negotiation::{Attempt, ChargedRun, CheckpointMark, Record, RunNotice};
 use cpi::ids::{MemberId, TaskId};
 use ed25519_dalek::SigningKey;
 use rand::{RngExt as _, SeedableRng as _};
@@ -56,10 +56,10 @@ fn open(index: usize, key: &SigningKey, config: &Config, disk: MemoryStore) -> R
 }
 
 /// Keeps what the node's read model would return for a task.
-fn remember(disk: &MemoryStore, record: &Record, rows: &RowExtensions) {
+fn remember(disk: &MemoryStore, record: &Record) {
     if let Record::Custody(custody) = record {
         let mut known = disk.charged_runs();
-        for mut charged in ChargedRun::all(&rows.of(record)) {
+        for mut charged in custody.facts.charged_runs.iter().cloned() {
             let run = Attempt { task: custody.task, fence: charged.binding.fence };
             known.get(&run).and_then(|known| known.checkpoint).into_iter().for_each(|own| charged.note_checkpoint(own));
             known.insert(run, charged);
@@ -114,19 +114,17 @@ impl World {
         *region = open(index, &billing.keys[index], &billing.config, region.disk.clone());
         let at = node.clock.now(self.now_us).wall;
         let restored = node.disk.restored(false);
-        Fact::of_restart(&restored, &node.disk.rows).for_each(|fact| region.machine.note(fact));
+        Fact::of_restart(&restored).for_each(|fact| region.machine.note(fact));
         Observation::of_restart(node.member, &restored, |seen| region.machine.observe(at, seen).expect(NO_FAILURE));
     }
 
     pub(crate) fn bill_records(&mut self, index: usize, records: &[Record]) {
         let Some(billing) = &mut self.billing else { return };
         let (node, region) = (&self.nodes[index], &mut billing.regions[index]);
-        records.iter().for_each(|record| remember(&region.disk, record, &node.disk.rows));
-        Fact::of_records(records, &node.disk.rows).for_each(|fact| region.machine.note(fact));
+        records.iter().for_each(|record| remember(&region.disk, record));
+        Fact::of_records(records).for_each(|fact| region.machine.note(fact));
         let at = node.clock.now(self.now_us).wall;
-        Observation::of_extended_records(node.member, records, &node.disk.rows, |seen| {
-            region.machine.observe(at, seen).expect(NO_FAILURE)
-        });
+        Observation::of_records(node.member, records, |seen| region.machine.observe(at, seen).expect(NO_FAILURE));
     }
 
     pub(crate) fn bill_notice(&mut self, index: usize, run: Attempt, notice: &RunNotice) {

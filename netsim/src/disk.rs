@@ -1,10 +1,8 @@
 //! A simulated disk: synced records survive a crash, and unsynced ones are lost.
 
 use consensus_core::custody::{CustodyRecord, Found};
-use consensus_core::extension::Extensions;
-use consensus_core::negotiation::{
-    Attempt, LeaseRecord, PersistId, Record, Restored, RestoredTask, Row, RowExtensions, TaskRecord,
-};
+use consensus_core::negotiation::WaitingGang;
+use consensus_core::negotiation::{Attempt, LeaseRecord, PersistId, Record, Restored, RestoredTask, TaskRecord};
 use cpi::ids::TaskId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,9 +18,7 @@ pub struct Disk {
     first: BTreeMap<TaskId, CustodyRecord>,
     ended: Vec<TaskId>,
     unsynced: VecDeque<(PersistId, Vec<Record>)>,
-    /// The synced extensions of tasks and leases.
-    pub(crate) rows: RowExtensions,
-    unsynced_rows: VecDeque<(PersistId, Row, Extensions)>,
+    gangs: BTreeMap<TaskId, WaitingGang>,
     syncing: Option<PersistId>,
     synced: PersistId,
 }
@@ -32,30 +28,6 @@ impl Disk {
     pub fn write(&mut self, id: PersistId, records: Vec<Record>) -> bool {
         self.unsynced.push_back((id, records));
         self.syncing.is_none()
-    }
-
-    /// Like [`Self::write`], with the records' extensions.
-    pub(crate) fn write_extended(&mut self, id: PersistId, records: Vec<Record>, rows: &RowExtensions) -> bool {
-        for record in &records {
-            let row = match record {
-                Record::Custody(custody) => Row::Task(custody.task),
-                Record::Unseated(custody) => Row::Task(custody.task),
-                Record::Lease(lease) => Row::Lease(lease.attempt),
-                Record::LeaseSettled(attempt) => Row::Lease(*attempt),
-                _ => continue,
-            };
-            self.unsynced_rows.push_back((id, row, rows.get(row)));
-        }
-        for (task, extensions) in rows.kept_servers() {
-            self.unsynced_rows.push_back((id, Row::KeptServers(task), extensions.cloned().unwrap_or_default()));
-        }
-        self.write(id, records)
-    }
-
-    /// A task's extensions as last written, synced or not.
-    pub fn extensions(&self, task: TaskId) -> Extensions {
-        let unsynced = self.unsynced_rows.iter().rfind(|(_, row, _)| *row == Row::Task(task));
-        unsynced.map_or_else(|| self.rows.get(Row::Task(task)), |(.., extensions)| extensions.clone())
     }
 
     /// Starts a sync of all buffered records and returns the id of the last write that it covers.
@@ -69,8 +41,6 @@ impl Disk {
         let mut safe = Vec::new();
         let Some(up_to) = self.syncing.take() else { return safe };
         self.synced = up_to;
-        let synced = self.unsynced_rows.partition_point(|(id, ..)| *id <= up_to);
-        self.unsynced_rows.drain(..synced).for_each(|(_, row, extensions)| self.rows.insert(row, extensions));
         while self.unsynced.front().is_some_and(|(id, _)| *id <= up_to) {
             let Some((_, records)) = self.unsynced.pop_front() else { break };
             safe.extend(records);
@@ -86,7 +56,6 @@ impl Disk {
     /// Simulates a crash by discarding all unsynced records.
     pub fn crash(&mut self) {
         self.unsynced.clear();
-        self.unsynced_rows.clear();
         self.syncing = None;
         self.synced = PersistId(0);
     }
@@ -123,6 +92,12 @@ impl Disk {
             Record::LeaseSettled(attempt) => {
                 self.leases.remove(&attempt);
             }
+            Record::KeptServers(task, Some(gang)) => {
+                self.gangs.insert(task, *gang);
+            }
+            Record::KeptServers(task, None) => {
+                self.gangs.remove(&task);
+            }
             // No simulated origin restricts its custodians.
             Record::AllowedCustodians(..) => {}
         }
@@ -131,7 +106,6 @@ impl Disk {
     /// Drops ended tasks, to save memory in large simulations.
     pub fn forget_ended(&mut self) {
         for task in std::mem::take(&mut self.ended) {
-            self.rows.insert(Row::Task(task), Extensions::default());
             self.tasks.remove(&task);
             self.custody.remove(&task);
         }
@@ -162,7 +136,16 @@ impl Disk {
             let (events, state) = (custody.events, custody.state);
             Some(RestoredTask { record, custody: custody.clone(), events, state })
         });
-        Restored { tasks: tasks.collect(), leases: self.leases.values().cloned().collect() }
+        Restored {
+            tasks: tasks.collect(),
+            leases: self.leases.values().cloned().collect(),
+            gangs: self.gangs.values().cloned().collect(),
+        }
+    }
+
+    /// A lease as last synced.
+    pub fn lease(&self, attempt: Attempt) -> Option<&LeaseRecord> {
+        self.leases.get(&attempt)
     }
 
     /// A task as last written, synced or not.

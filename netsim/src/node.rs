@@ -3,7 +3,6 @@
 use crate::disk::Disk;
 use crate::executor::Runs;
 use consensus_base::time::{Monotonic, Now, Timestamp};
-use consensus_core::extension::Extended;
 use consensus_core::negotiation::{Digest, Input, Message, Negotiator, OwnPool, PersistId, ProviderPolicy, RunOrder};
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::RegionPlace;
@@ -102,12 +101,12 @@ pub struct Node {
     pub(crate) incarnation: u64,
     pub(crate) synced: PersistId,
     pub(crate) newest: PersistId,
-    pub(crate) custody_back: VecDeque<(PersistId, MemberId, Extended<Box<consensus_core::custody::Message>>)>,
-    pub(crate) held_back: VecDeque<(PersistId, MemberId, Extended<Message>)>,
+    pub(crate) custody_back: VecDeque<(PersistId, MemberId, Box<consensus_core::custody::Message>)>,
+    pub(crate) held_back: VecDeque<(PersistId, MemberId, Message)>,
     /// Executor orders, each with the write that must be durable before it is executed.
     pub(crate) orders: Vec<(PersistId, RunOrder)>,
     pub(crate) admitted: VecDeque<(PersistId, TaskId)>,
-    pub(crate) backlog: VecDeque<Extended<Input>>,
+    pub(crate) backlog: VecDeque<Input>,
     pub(crate) digests: u64,
     pub(crate) published_changes: u64,
     pub(crate) published_us: u64,

@@ -8,8 +8,7 @@ use crate::queue::Event;
 use crate::told_starts;
 use crate::trace::{Step, number};
 use crate::world::World;
-use consensus_core::extension::Extended;
-use consensus_core::negotiation::{Action, Input, Message, Output, Record};
+use consensus_core::negotiation::{Action, Input, Message, Record};
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::Durability;
 use std::collections::{BTreeSet, VecDeque};
@@ -20,24 +19,23 @@ impl World {
         self.steps += 1;
         let mut inbox = VecDeque::new();
         loop {
-            let Output { action, extensions, rows, .. } =
-                match self.nodes[index].machine.as_mut().and_then(|machine| machine.poll_output()) {
-                    Some(output) => output,
-                    None => match inbox.pop_front() {
-                        Some((from, message, extensions)) => {
-                            let now = self.nodes[index].clock.now(self.now_us);
-                            let declined = told_starts::declined(&message);
-                            if let Some(machine) = &mut self.nodes[index].machine {
-                                machine.handle_extended(now, Input::Message { from, message }, extensions);
-                            }
-                            if let Some(task) = declined {
-                                self.note_start_estimate(index, task);
-                            }
-                            continue;
+            let action = match self.nodes[index].machine.as_mut().and_then(|machine| machine.poll_action()) {
+                Some(action) => action,
+                None => match inbox.pop_front() {
+                    Some((from, message)) => {
+                        let now = self.nodes[index].clock.now(self.now_us);
+                        let declined = told_starts::declined(&message);
+                        if let Some(machine) = &mut self.nodes[index].machine {
+                            machine.handle(now, Input::Message { from, message });
                         }
-                        None => break,
-                    },
-                };
+                        if let Some(task) = declined {
+                            self.note_start_estimate(index, task);
+                        }
+                        continue;
+                    }
+                    None => break,
+                },
+            };
             match action {
                 Action::Persist { id, records } => {
                     let records = self.tampered(index, records);
@@ -52,7 +50,7 @@ impl World {
                         self.invariants.observe(self.now_ms, &Fact::Told { node: index, record });
                     }
                     self.nodes[index].newest = id;
-                    if self.nodes[index].disk.write_extended(id, records, &rows) {
+                    if self.nodes[index].disk.write(id, records) {
                         self.nodes[index].disk.begin_sync();
                         self.sync_later(index);
                     }
@@ -61,14 +59,14 @@ impl World {
                     self.invariants.observe(self.now_ms, &Fact::Said { node: index, to, message: &message });
                     let node = &mut self.nodes[index];
                     match after.filter(|after| *after > node.synced) {
-                        Some(after) => node.held_back.push_back((after, to, Extended::new(message, extensions))),
+                        Some(after) => node.held_back.push_back((after, to, message)),
                         None if to == node.member => {
                             if let Message::Bound(attempt) = &message {
                                 self.metrics.bound(self.now_us, attempt.task, 0, None);
                             }
-                            inbox.push_back((to, message, extensions));
+                            inbox.push_back((to, message));
                         }
-                        None => self.transmit(index, to, Extended::new(message, extensions)),
+                        None => self.transmit(index, to, message),
                     }
                 }
                 Action::Admitted { task, result } => match result {
@@ -87,15 +85,15 @@ impl World {
                 Action::Custody { to, message, after } => {
                     let node = &mut self.nodes[index];
                     match after.filter(|after| *after > node.synced) {
-                        Some(after) => node.custody_back.push_back((after, to, Extended::new(message, extensions))),
-                        None => self.transmit_custody(index, to, Extended::new(message, extensions)),
+                        Some(after) => node.custody_back.push_back((after, to, message)),
+                        None => self.transmit_custody(index, to, message),
                     }
                 }
                 Action::Load { task } => {
                     let node = &mut self.nodes[index];
                     let (found, now) = (node.disk.find(task), node.clock.now(self.now_us));
                     if let Some(machine) = &mut node.machine {
-                        machine.handle_extended(now, Input::Loaded { task, found }, node.disk.extensions(task));
+                        machine.handle(now, Input::Loaded { task, found });
                     }
                 }
                 Action::Durable { task, durability } => {
@@ -132,7 +130,7 @@ impl World {
                 self.wan.arrivals(index, to, self.now_us, &mut self.rng)
             };
             for us in arrivals.into_iter().flatten() {
-                self.at_us(us, Event::Notice { from: index, to, notice: notice.clone() });
+                self.at_us(us, Event::Notice { from: index, to, notice: Box::new(notice.clone()) });
             }
         }
         self.observe_step(index);
@@ -146,8 +144,7 @@ impl World {
         self.at_us(self.now_us + us, Event::Synced { node: index, incarnation });
     }
 
-    pub(crate) fn transmit(&mut self, from: usize, to: MemberId, message: impl Into<Extended<Message>>) {
-        let Extended { value: message, extensions, .. } = message.into();
+    pub(crate) fn transmit(&mut self, from: usize, to: MemberId, message: Message) {
         let to = self.index(to);
         self.messages += 1;
         self.metrics.sent(self.now_us, &message);
@@ -164,7 +161,6 @@ impl World {
         if kept {
             return;
         }
-        let message = Extended::new(message, extensions);
         let arrivals = self.wan.arrivals(from, to, self.now_us, &mut self.rng);
         if let Some(again) = arrivals[1] {
             self.at_us(again, Event::Deliver { from, to, message: Box::new(message.clone()) });
@@ -174,12 +170,7 @@ impl World {
         }
     }
 
-    fn transmit_custody(
-        &mut self,
-        from: usize,
-        to: MemberId,
-        message: Extended<Box<consensus_core::custody::Message>>,
-    ) {
+    fn transmit_custody(&mut self, from: usize, to: MemberId, message: Box<consensus_core::custody::Message>) {
         let to = self.index(to);
         self.custody_messages += 1;
         for us in self.wan.arrivals(from, to, self.now_us, &mut self.rng).into_iter().flatten() {

@@ -3,7 +3,7 @@
 //! A large federation has hundreds of thousands of pending events, most of them many seconds away. With a single heap,
 //! every step would traverse its full depth and miss the CPU caches.
 
-use consensus_core::extension::{Extended, Extensions};
+use consensus_core::negotiation::Notice;
 use consensus_core::negotiation::{Attempt, Digest, Message};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -15,9 +15,9 @@ const SPAN_US: u64 = 100_000;
 /// A scheduled simulation event.
 #[derive(Debug)]
 pub(crate) enum Event {
-    Deliver { from: usize, to: usize, message: Box<Extended<Message>> },
-    Custody { from: usize, to: usize, message: Extended<Box<consensus_core::custody::Message>> },
-    Notice { from: usize, to: usize, notice: Extensions },
+    Deliver { from: usize, to: usize, message: Box<Message> },
+    Custody { from: usize, to: usize, message: Box<consensus_core::custody::Message> },
+    Notice { from: usize, to: usize, notice: Box<Notice> },
     Gossip { to: usize, digest: Arc<Digest> },
     Catalogue { from: usize, to: usize, message: Box<(crate::exchange::Packet, bytes::Bytes)> },
     Wake { node: usize, incarnation: u64 },

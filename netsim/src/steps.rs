@@ -5,7 +5,6 @@ use crate::queue::Event;
 use crate::told_starts;
 use crate::trace::{Step, name_of};
 use crate::world::World;
-use consensus_core::extension::Extended;
 use consensus_core::negotiation::{Input, Message};
 use cpi::reason::ReasonCode;
 
@@ -19,9 +18,9 @@ impl World {
             Event::Deliver { from, to, message } => self.deliver(from, to, *message),
             Event::Notice { from, to, notice } => {
                 let from = self.nodes[from].member;
-                self.update(to, |machine, now| machine.handle_notice(now, from, &notice));
+                self.update(to, |machine, now| machine.handle_notice(now, from, *notice));
             }
-            Event::Custody { from, to, message: Extended { value: message, extensions, .. } } => {
+            Event::Custody { from, to, message } => {
                 let (task, what) = (message.task(), crate::trace::revision_of(&message));
                 let step = Step { kind: message.name(), node: from, other: Some(to), task, what };
                 self.trace.note(self.now_us, step, || format!("revision {what}"));
@@ -29,7 +28,7 @@ impl World {
                     return true;
                 }
                 let from = self.nodes[from].member;
-                self.handle(to, Extended::new(Input::Custody { from, message }, extensions));
+                self.handle(to, Input::Custody { from, message });
             }
             Event::Gossip { to, digest } => {
                 self.digests += 1;
@@ -68,8 +67,7 @@ impl World {
         true
     }
 
-    fn deliver(&mut self, from: usize, to: usize, message: Extended<Message>) {
-        let Extended { value: message, extensions, .. } = message;
+    fn deliver(&mut self, from: usize, to: usize, message: Message) {
         let task = message.attempt().map(|a| a.task);
         let what = message.attempt().map_or(0, |a| u64::from(a.fence.attempt));
         let step = Step { kind: name_of(&message), node: from, other: Some(to), task, what };
@@ -93,7 +91,7 @@ impl World {
                 let presence = contents.into_iter().map(|content| (content, is_here)).collect();
                 self.transmit(to, from, Message::Has(about, presence));
             }
-            message => self.feed_extended(to, Input::Message { from, message }, extensions),
+            message => self.feed(to, Input::Message { from, message }),
         }
         if let Some(task) = declined {
             self.note_start_estimate(to, task);

@@ -12,7 +12,6 @@ use crate::oracle;
 use crate::queue::{Event, Queue};
 use crate::trace::{Detail, Step, Trace, number};
 use crate::wan::Wan;
-use consensus_core::extension::{Extended, Extensions};
 use consensus_core::negotiation::{
     Attempt, DigestPace, Input, Message, NegotiationConfig, Negotiator, OwnPool, PlanResult, QueuePolicy, Record,
 };
@@ -289,7 +288,7 @@ impl World {
             market.prepare(node, &mut machine);
         }
         let restored = node.disk.restored(stale);
-        machine.restore_extended(now, restored, &node.disk.rows);
+        machine.restore(now, restored);
         machine.handle(now, Input::Pools(node.pools.clone()));
         self.nodes[index].machine = Some(Box::new(machine));
         for other in self.peers_of(index) {
@@ -311,11 +310,6 @@ impl World {
     ///
     /// New work is queued while the disk is behind, and rejected if the backlog is full.
     pub fn feed(&mut self, index: usize, input: Input) {
-        self.feed_extended(index, input, Extensions::default());
-    }
-
-    /// Like [`Self::feed`], with the extensions of the input's message or submitted task.
-    pub fn feed_extended(&mut self, index: usize, input: Input, extensions: Extensions) {
         if let Input::Submit(submission) = &input {
             let feasible = self.oracle.then(|| oracle::has_room(&self.nodes, &submission.need, &submission.wishes));
             self.metrics.submitted(self.now_us, index, submission, feasible);
@@ -328,7 +322,7 @@ impl World {
             matches!(input, Input::Submit(_) | Input::Plan(_) | Input::Message { message: Message::Ask(_), .. });
         if new_work && (node.unsynced() > UNSYNCED_MAX || !node.backlog.is_empty()) {
             if node.backlog.len() < BACKLOG_MAX || self.bug == Some(Bug::NoShedding) {
-                node.backlog.push_back(Extended::new(input, extensions));
+                node.backlog.push_back(input);
             } else if let Input::Submit(submission) = input {
                 let busy = Reason::new(ReasonCode::Busy, "the disk write backlog is full");
                 self.metrics.refused(submission.task, busy.code);
@@ -337,12 +331,11 @@ impl World {
             self.observe_step(index);
             return;
         }
-        self.handle(index, Extended::new(input, extensions));
+        self.handle(index, input);
     }
 
-    pub(crate) fn handle(&mut self, index: usize, input: impl Into<Extended<Input>>) {
-        let input = input.into();
-        self.update(index, |machine, now| machine.handle_extended(now, input.value, input.extensions));
+    pub(crate) fn handle(&mut self, index: usize, input: Input) {
+        self.update(index, |machine, now| machine.handle(now, input));
     }
 
     /// Calls a region's state machine and executes the resulting actions. Does nothing if the region is down.

@@ -5,10 +5,8 @@ use crate::money::Currency;
 use crate::rating::Terms;
 use consensus_base::time::Timestamp;
 use consensus_core::custody::{Binding, CustodyRecord};
-use consensus_core::extension::{Extensions, tags};
 use consensus_core::negotiation::{
-    EndedRun, LeasePhase, LeaseRecord, Record, Restored, Row, RowExtensions, RunNotice, RunOutcome, Target, TaskState,
-    read_document,
+    EndedRun, LeasePhase, LeaseRecord, Record, Restored, RunNotice, RunOutcome, Target, TaskState, read_document,
 };
 use cpi::ids::{Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::{Fault, Reason};
@@ -137,9 +135,9 @@ fn terms(lease: LeaseId, target: &Target, price_hour_micro: u64, currency: &str)
 }
 
 /// The storage that a run's task requests beyond its lease: that of the volumes which are not on its servers.
-fn platform_volume_bytes(lease: &LeaseRecord, extensions: &Extensions) -> Option<u64> {
+fn platform_volume_bytes(lease: &LeaseRecord) -> Option<u64> {
     // This runs on the placement path, and few tasks have volumes.
-    if extensions.get(tags::RUN_PROFILE).is_some_and(|profile| !profile.needs.has_scratch_volumes) {
+    if !lease.facts.profile.needs.has_scratch_volumes {
         return None;
     }
 
@@ -192,12 +190,7 @@ impl From<&CustodyRecord> for TaskProgress {
 
 impl Observation {
     /// Passes the observations in `records`, which member `me` has made durable, to `emit`.
-    pub fn of_records(me: MemberId, records: &[Record], emit: impl FnMut(Self)) {
-        Self::of_extended_records(me, records, &RowExtensions::default(), emit);
-    }
-
-    /// Like [`Self::of_records`], with the extensions of the records.
-    pub fn of_extended_records(me: MemberId, records: &[Record], rows: &RowExtensions, mut emit: impl FnMut(Self)) {
+    pub fn of_records(me: MemberId, records: &[Record], mut emit: impl FnMut(Self)) {
         let leased = |record: &Record| match record {
             Record::Stay(stay) => stay.run.as_ref().map(|site| ((stay.task, site.fence), site.quantity)),
             _ => None,
@@ -205,7 +198,7 @@ impl Observation {
         let quantities: BTreeMap<_, _> = records.iter().filter_map(leased).collect();
         for record in records {
             match record {
-                Record::Lease(lease) => Self::of_lease(lease, &rows.get(Row::Lease(lease.attempt)), &mut emit),
+                Record::Lease(lease) => Self::of_lease(lease, &mut emit),
                 Record::LeaseSettled(run) => emit(Self::Settled(*run)),
                 Record::Custody(custody) if custody.origin == me && custody.runs > 0 => {
                     let mut progress = TaskProgress::from(&**custody);
@@ -225,7 +218,7 @@ impl Observation {
     /// Passes the observations in the state that member `me` loaded at its start to `emit`.
     pub fn of_restart(me: MemberId, restored: &Restored, mut emit: impl FnMut(Self)) {
         emit(Self::Restarted { leases: restored.leases.iter().map(|lease| lease.attempt).collect() });
-        restored.leases.iter().for_each(|lease| Self::of_lease(lease, &Extensions::default(), &mut emit));
+        restored.leases.iter().for_each(|lease| Self::of_lease(lease, &mut emit));
         let own = restored.tasks.iter().filter(|task| task.custody.origin == me);
         own.for_each(|task| emit(Self::Task((&task.custody).into())));
     }
@@ -239,13 +232,13 @@ impl Observation {
         }
     }
 
-    fn of_lease(lease: &LeaseRecord, extensions: &Extensions, emit: &mut impl FnMut(Self)) {
+    fn of_lease(lease: &LeaseRecord, emit: &mut impl FnMut(Self)) {
         if lease.phase == LeasePhase::Accepted {
             return;
         }
         let terms = terms(lease.lease, &lease.target, lease.price_hour_micro, &lease.currency);
         emit(Self::Leased { run: lease.attempt, terms, quantity: lease.quantity, freezes: !lease.finish_on_partition });
-        if let Some(bytes @ 1..) = platform_volume_bytes(lease, extensions) {
+        if let Some(bytes @ 1..) = platform_volume_bytes(lease) {
             emit(Self::Volumes(lease.attempt, bytes));
         }
         if let (LeasePhase::Ended, Some(outcome)) = (lease.phase, &lease.outcome) {

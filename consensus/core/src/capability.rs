@@ -1,12 +1,11 @@
 //! The features that a peer supports, as an open set of names. Peers exchange their sets when they connect.
 
-use crate::extension::{Extensions, tags};
 use serde::{Deserialize, Serialize};
-use smol_str::{SmolStr, format_smolstr};
+use smol_str::SmolStr;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The peer reads [`Extensions`] on negotiation and custody messages.
+/// The peer reads tagged fields on negotiation and custody messages.
 pub const EXTENSIONS: &str = "extensions";
 /// The peer exchanges [catalogues](crate::catalogue), and needs no capacity digest.
 pub const CATALOGUE: &str = "catalogue";
@@ -17,7 +16,7 @@ pub const PLANNED_STOPS: &str = "planned-stops";
 /// The peer records and checks the [terms](crate::negotiation::ChargingTerms) by which a run is charged.
 pub const CHARGING: &str = "charging";
 /// The peer continues a task across a pool's time limit, and releases the servers that are kept for a gang.
-pub(crate) const CONTINUATION: &str = "continuation";
+const CONTINUATION: &str = "continuation";
 /// The peer fetches checkpoints that are named by their manifests, and can record one without storing it.
 pub const FOLDER_MANIFESTS: &str = "folder-manifests";
 /// As a buyer, the peer accepts the output of a run's streams in interim receipts, and so in the month that it was sent.
@@ -32,10 +31,9 @@ const ALL: &[&str] =
 pub struct Capabilities(Arc<BTreeSet<SmolStr>>);
 
 impl Capabilities {
-    /// What this release's state machines support, including `tag/NUMBER` for each critical tag.
+    /// What this release's state machines support.
     pub fn current() -> Self {
-        let critical = tags::KNOWN.iter().filter(|(_, critical)| *critical).map(|(number, _)| tag_name(*number));
-        ALL.iter().map(SmolStr::new).chain(critical).collect()
+        ALL.iter().map(SmolStr::new).collect()
     }
 
     /// Whether the set contains `name`.
@@ -54,19 +52,10 @@ impl Capabilities {
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(SmolStr::as_str)
     }
-
-    /// Whether the peer knows every critical tag in `extensions`.
-    pub fn understands(&self, extensions: &Extensions) -> bool {
-        extensions.critical().all(|number| self.has(&tag_name(number)))
-    }
 }
 
 impl<S: AsRef<str>> FromIterator<S> for Capabilities {
     fn from_iter<I: IntoIterator<Item = S>>(names: I) -> Self {
         Self(Arc::new(names.into_iter().map(SmolStr::new).collect()))
     }
-}
-
-fn tag_name(number: u16) -> SmolStr {
-    format_smolstr!("tag/{number}")
 }

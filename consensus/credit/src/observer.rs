@@ -6,10 +6,7 @@
 use crate::evidence::{Citation, Evidence, Kind, Subject};
 use consensus_base::time::Timestamp;
 use consensus_core::custody::CustodyRecord;
-use consensus_core::extension::tags;
-use consensus_core::negotiation::{
-    Actor, Cause, EndedRun, EventKind, LeasePhase, LeaseRecord, Record, Row, RowExtensions, TaskEvent,
-};
+use consensus_core::negotiation::{Actor, Cause, EndedRun, EventKind, LeasePhase, LeaseRecord, Record, TaskEvent};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Fault, Reason, ReasonCode};
 use cpi::run::RunId;
@@ -68,28 +65,17 @@ impl Observer {
         records: &[Record],
         partner_of: impl Fn(&str) -> Option<SmolStr>,
     ) -> Vec<Evidence> {
-        self.observe_extended(now, records, &RowExtensions::default(), partner_of)
-    }
-
-    /// Like [`Self::observe`], with the records' extensions.
-    pub fn observe_extended(
-        &mut self,
-        now: Timestamp,
-        records: &[Record],
-        rows: &RowExtensions,
-        partner_of: impl Fn(&str) -> Option<SmolStr>,
-    ) -> Vec<Evidence> {
         let me = Subject::Member(self.me);
         let evidence = records.iter().filter_map(|record| match record {
             Record::Task(task) if task.need.input_bytes == 0 => {
                 self.without_inputs.insert(task.task);
                 None
             }
-            Record::Event(event) => self.of_event(event, rows),
-            Record::EndedRun(run) => self.of_abandoned_run(run, rows),
-            Record::Custody(custody) => self.of_custody(custody, rows),
-            Record::Unseated(custody) => self.of_custody(custody, rows),
-            Record::Lease(lease) => of_lease(now, lease, rows, &partner_of),
+            Record::Event(event) => self.of_event(event),
+            Record::EndedRun(run) => self.of_abandoned_run(run, records),
+            Record::Custody(custody) => self.of_custody(custody),
+            Record::Unseated(custody) => self.of_custody(custody),
+            Record::Lease(lease) => of_lease(now, lease, &partner_of),
             _ => None,
         });
         evidence.filter(|evidence| evidence.subject != me).collect()
@@ -99,7 +85,7 @@ impl Observer {
         at < self.excused_until
     }
 
-    fn of_event(&mut self, event: &TaskEvent, rows: &RowExtensions) -> Option<Evidence> {
+    fn of_event(&mut self, event: &TaskEvent) -> Option<Evidence> {
         let (run, provider) = (RunId { task: event.task, fence: event.fence? }, event.member?);
         let known = self.awards.get(&run.task).copied().filter(|award| (award.run, award.provider) == (run, provider));
         let (subject, citation) = (Subject::Member(provider), Citation::Run(run));
@@ -107,9 +93,7 @@ impl Observer {
         match event.kind {
             // A custodian also stores the events of other origins.
             EventKind::Awarded | EventKind::Bound if event.actor == Actor::Origin(self.me) => {
-                let tagged = rows.get(Row::Event(event.task, event.seq)).get(tags::PROMISED_START_MS);
-                let promised_ms =
-                    known.map(|award| award.promised_ms).or(tagged).unwrap_or_else(|| event.promised_start_ms());
+                let promised_ms = known.map_or(event.facts.promised_start_ms, |award| award.promised_ms);
                 let ready =
                     (event.kind == EventKind::Bound && self.without_inputs.contains(&run.task)).then_some(event.at);
                 self.awards.insert(run.task, Award { run, provider, promised_ms, ready });
@@ -142,10 +126,16 @@ impl Observer {
     }
 
     /// A run that was lost, or that failed and is retried.
-    fn of_abandoned_run(&mut self, run: &EndedRun, rows: &RowExtensions) -> Option<Evidence> {
+    fn of_abandoned_run(&mut self, run: &EndedRun, records: &[Record]) -> Option<Evidence> {
         self.awards.remove(&run.task);
         let reason = run.reason.as_ref()?;
-        let cause = Cause::of_ended_run(&rows.get(Row::Task(run.task)), run.fence);
+        // The task's state is written together with its ended run.
+        let facts = records.iter().rev().find_map(|record| match record {
+            Record::Custody(custody) if custody.task == run.task => Some(&custody.facts),
+            _ => None,
+        });
+        let cause = facts.map_or(Cause::Other, |facts| facts.cause_of(run.fence));
+
         let is_lost = run.logs.is_none();
         let is_silence = is_lost && (reason.code == ReasonCode::RunLost || reason.code.fault() == Fault::Network);
         let kind = if is_silence {
@@ -158,7 +148,7 @@ impl Observer {
     }
 
     /// The run whose outcome ended its task.
-    fn of_custody(&mut self, custody: &CustodyRecord, rows: &RowExtensions) -> Option<Evidence> {
+    fn of_custody(&mut self, custody: &CustodyRecord) -> Option<Evidence> {
         let is_holder = custody.written.member == self.me;
         if custody.closed || !is_holder {
             self.awards.remove(&custody.task);
@@ -175,23 +165,18 @@ impl Observer {
             end.at,
             RunId { task: custody.task, fence: binding.fence },
             reason,
-            Cause::of_ended_run(&rows.get(Row::Task(custody.task)), binding.fence),
+            custody.facts.cause_of(binding.fence),
         )
     }
 }
 
-fn of_lease(
-    now: Timestamp,
-    lease: &LeaseRecord,
-    rows: &RowExtensions,
-    partner_of: impl Fn(&str) -> Option<SmolStr>,
-) -> Option<Evidence> {
+fn of_lease(now: Timestamp, lease: &LeaseRecord, partner_of: impl Fn(&str) -> Option<SmolStr>) -> Option<Evidence> {
     let reason = lease.outcome.as_ref().filter(|_| lease.phase == LeasePhase::Ended)?.reason.as_ref();
     // Evictions and the node's disk are the sponsor's responsibility.
     if reason.is_some_and(|reason| matches!(reason.code, ReasonCode::PolicyRefused | ReasonCode::DiskFull)) {
         return None;
     }
-    let cause = Cause::of_lease(&rows.get(Row::Lease(lease.attempt)));
+    let cause = lease.facts.cause;
     of_outcome(Subject::Partner(partner_of(lease.target.pool.as_str())?), now, lease.attempt, reason, cause)
 }
 

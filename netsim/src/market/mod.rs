@@ -14,6 +14,7 @@ use crate::trace::number;
 use crate::wan::Wan;
 use crate::world::World;
 use consensus_core::catalogue::{PoolDetails, Update};
+use consensus_core::negotiation::Cause;
 use consensus_core::negotiation::{Attempt, NegotiationConfig, Negotiator, SpotTerms, Submission};
 use cpi::task::TaskDocument;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,8 +109,8 @@ impl World {
 
     /// The spot terms of a run's lease, and whether it is preempted.
     fn spot_state(&self, node: usize, attempt: Attempt) -> (Option<SpotTerms>, bool) {
-        let extensions = self.nodes[node].disk.rows.get(consensus_core::negotiation::Row::Lease(attempt));
-        (SpotTerms::of(&extensions), SpotTerms::is_preempted(&extensions))
+        let lease = self.nodes[node].disk.lease(attempt);
+        lease.map_or((None, false), |lease| (lease.facts.spot, lease.facts.cause == Cause::Preemption))
     }
 
     pub(crate) fn begin_stint(&mut self, node: usize, attempt: Attempt) {

@@ -8,7 +8,7 @@ mod charges;
 mod credit;
 mod custody;
 mod distance;
-mod extensions;
+mod facts;
 mod fair_share;
 mod invariants;
 mod links;

@@ -253,9 +253,7 @@ impl Placement {
             signing_key: Arc::clone(&parts.signing_key),
             config: negotiator,
             dictionary,
-            records: TaskRecords::new(parts.records.clone())
-                .observed_by(observer)
-                .with_extended_write_hook(evidence.extended_hook()),
+            records: TaskRecords::new(parts.records.clone()).observed_by(observer).with_write_hook(evidence.hook()),
             members: members.clone(),
             peers: Arc::new(mesh.clone()),
             queues,

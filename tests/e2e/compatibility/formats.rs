@@ -16,14 +16,14 @@ fn frames<T: serde::de::DeserializeOwned>(name: &str, version: u8, seal: impl Fn
 
 #[test]
 fn golden_negotiation() {
-    binary::<negotiation::Message>("core/negotiation", 3);
-    frames("core/negotiation", 3, |messages| {
-        negotiation::seal_frames(cpi::ids::MemberId(7), messages, |signed| signed)
-    });
-    binary::<negotiation::TaskRecord>("core/task", 1);
-    binary::<negotiation::LeaseRecord>("core/lease", 1);
-    binary::<negotiation::TaskEvent>("core/event", 1);
-    binary::<negotiation::Decision>("core/decision", 1);
+    golden::json::<negotiation::Message>("core/negotiation-2");
+    golden::json::<negotiation::Notice>("core/notice");
+    binary::<negotiation::Offer>("core/offer", 4);
+    binary::<negotiation::Decline>("core/decline", 4);
+    binary::<negotiation::Accepted>("core/accepted", 4);
+    binary::<negotiation::Ended>("core/ended", 4);
+    binary::<negotiation::Need>("core/need", 1);
+    binary::<negotiation::RunOutcome>("core/outcome", 1);
     binary::<negotiation::EndedRun>("core/ended-run", 1);
     binary::<negotiation::Stay>("core/stay", 1);
     binary::<negotiation::Quota>("core/quota", 1);
@@ -33,8 +33,7 @@ fn golden_negotiation() {
 
 #[test]
 fn golden_custody() {
-    binary::<custody::Message>("core/custody", 2);
-    frames("core/custody", 2, custody::seal_frames);
+    golden::json::<custody::Message>("core/custody-2");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! | letter | the rest of the input |
 //! |---|---|
 //! | `n`, `c` | a negotiation or custody frame |
-//! | `N`, `C` | one message of such a frame, with its extensions |
+//! | `N`, `C` | one message of such a frame |
 //! | `p` | the rows of a catalogue, which the target packs into pages: pools, their statuses, shapes |
 //! | `l` | a chunk list |
 //! | `i` | a file index |
@@ -19,8 +19,7 @@ use consensus_base::codec;
 use consensus_base::time::Monotonic;
 use consensus_core::catalogue::{PoolDetails, PoolTerms, Subscriber, Update};
 use consensus_core::custody;
-use consensus_core::extension::{Extended, Extensions, Tag, tags};
-use consensus_core::negotiation::{self, ChargingTerms, OpenFrameError, Received, SpotTerms};
+use consensus_core::negotiation::{self, ChargingTerms, OpenFrameError, Opened, SpotTerms};
 use cpi::ids::{ContentDigest, Epoch, Fence, MemberId, TaskId};
 use cpi::resource::{ComputeClass, Firmness, PriceList, Quantity, VolumePlace};
 use data_encoding::HEXLOWER;
@@ -36,8 +35,10 @@ pub(crate) const TARGET: Target = Target {
     check: |input| match input {
         [b'n', bytes @ ..] => negotiation_frame(bytes),
         [b'c', bytes @ ..] => custody_frame(bytes),
-        [b'N', bytes @ ..] => codec::decode(NEGOTIATION_VERSION, bytes, BYTES_MAX).map(negotiation_message).is_ok(),
-        [b'C', bytes @ ..] => codec::decode(CUSTODY_VERSION, bytes, BYTES_MAX).map(custody_message).is_ok(),
+        [b'N', bytes @ ..] => {
+            negotiation::decode_message(&bytes[..bytes.len().min(BYTES_MAX)]).map(negotiation_message).is_some()
+        }
+        [b'C', bytes @ ..] => serde_json::from_slice(&bytes[..bytes.len().min(BYTES_MAX)]).map(custody_message).is_ok(),
         [b'p', bytes @ ..] => catalogue(bytes),
         [b'l', bytes @ ..] => chunk_list(bytes),
         [b'i', bytes @ ..] => file_index(bytes),
@@ -48,31 +49,21 @@ pub(crate) const TARGET: Target = Target {
 };
 
 pub(crate) const MEMBER: MemberId = MemberId(7);
-const NEGOTIATION_VERSION: u8 = 3;
-const CUSTODY_VERSION: u8 = 2;
-pub(crate) const CATALOGUE_VERSION: u8 = 1;
+const CATALOGUE_VERSION: u8 = 2;
 /// A message of this size fits into either kind of frame.
 const BYTES_MAX: usize = 64 << 10;
 
-/// Each line begins with an encoded message in hexadecimal.
-const RELEASED: [(u8, &str); 2] = [
-    (b'N', include_str!("../../released/golden/core/negotiation.txt")),
-    (b'C', include_str!("../../released/golden/core/custody.txt")),
-];
-
 fn seeds() -> Vec<Vec<u8>> {
-    let extensions = Extensions::of(tags::PROMISED_START_MS, &9).with(Tag::optional(60_000), &true);
     let fence = Fence { epoch: Epoch { counter: 1, member: MEMBER }, attempt: 1 };
     let bound = negotiation::Message::Bound(negotiation::Attempt { task: TaskId([1; 16]), fence });
-    let bound = Extended::new(bound, extensions.clone());
-    let beat = Extended::new(custody::Message::Beat { boot: 1 }, extensions.clone());
+    let beat = custody::Message::Beat { boot: 1 };
     let chunk = |size: usize| [[7_u8; 32].as_slice(), (size as u32).to_be_bytes().as_slice()].concat();
     let mut index = FileIndex::default();
     index.add_file("src/a b.py", ContentDigest::of(b"a"), None);
     let mut seeds = vec![
-        tagged(b'n', negotiation::seal_extended_frames(MEMBER, &[bound], |body| body).concat()),
-        tagged(b'n', negotiation::notice_frame(extensions.clone())),
-        tagged(b'c', custody::seal_extended_frames(&[beat]).concat()),
+        tagged(b'n', negotiation::seal_frames(MEMBER, &[bound], |body| body).concat()),
+        tagged(b'n', negotiation::notice_frame(&negotiation::Notice::Withdrawn(TaskId([1; 16])))),
+        tagged(b'c', custody::seal_frames(&[beat]).concat()),
         tagged(b'p', catalogue_rows().join(SEPARATOR)),
         tagged(b'l', [CHUNK_BYTES_MIN, CHUNK_BYTES_MAX, 1].map(chunk).concat()),
         tagged(b'i', index.to_bytes()),
@@ -80,20 +71,19 @@ fn seeds() -> Vec<Vec<u8>> {
         tagged(b'e', b"\x06\0\0\0\x12{\"command\":[\"sh\"]}\0\0\0\0\x02ls\x04\0\0\0\x04\0\x50\0\x18"),
         tagged(b'e', b"\x01\0\0\0\x02ok\x09\0\0\0\x01?\x03\0\0\0\x01\x7f"),
     ];
-    let tail = encode(&Extended::new((), extensions)).split_off(1);
-    for (letter, samples) in RELEASED {
-        for (hex, _) in samples.lines().filter_map(|line| line.split_once(' ')) {
-            let mut message = HEXLOWER.decode(hex.as_bytes()).expect("hexadecimal");
-            message.extend_from_slice(&tail);
-            seeds.push(tagged(letter, message));
-        }
+
+    for message in golden::samples_of::<negotiation::Message>() {
+        seeds.push(tagged(b'N', negotiation::encode_message(&message)));
+    }
+    for message in golden::samples_of::<custody::Message>() {
+        seeds.push(tagged(b'C', serde_json::to_vec(&message).expect("plain fields")));
     }
     seeds
 }
 
 /// Takes the envelope for its own body. The `envelope` target covers signatures.
-fn open(recipient: MemberId, frame: &[u8]) -> Result<Received, OpenFrameError> {
-    negotiation::open_extended_frame(recipient, frame, |body| Ok(body.to_vec()))
+fn open(recipient: MemberId, frame: &[u8]) -> Result<Opened, OpenFrameError> {
+    negotiation::open_frame(recipient, frame, |body| Ok(body.to_vec()))
 }
 
 /// Exactly the statements have a signature, and all are addressed to the recipient.
@@ -101,7 +91,7 @@ fn negotiation_frame(frame: &[u8]) -> bool {
     let Ok(received) = open(MEMBER, frame) else { return false };
     assert!(received.foreign_asks.len() <= received.unreadable);
     for (message, signed) in received.messages {
-        assert_eq!(message.value.addressee(), signed.is_some().then_some(MEMBER));
+        assert_eq!(message.addressee(), signed.is_some().then_some(MEMBER));
         negotiation_message(message);
     }
     true
@@ -109,38 +99,42 @@ fn negotiation_frame(frame: &[u8]) -> bool {
 
 /// A message within the limits arrives unchanged. A statement's terms are the signed ones, and only its addressee
 /// accepts it.
-fn negotiation_message(message: Extended<negotiation::Message>) {
-    let to = message.value.addressee().unwrap_or(MEMBER);
-    let frame = negotiation::seal_extended_frames(to, std::slice::from_ref(&message), |body| body).concat();
+fn negotiation_message(message: negotiation::Message) {
+    let to = message.addressee().unwrap_or(MEMBER);
+    let frame = negotiation::seal_frames(to, std::slice::from_ref(&message), |body| body).concat();
     let received = match open(to, &frame) {
         Err(OpenFrameError::Bounds) => return,
         result => result.expect("its own frame"),
     };
     let [(arrived, signed)] = received.messages.as_slice() else { panic!("{received:?}") };
     assert_eq!(*arrived, message);
-    assert_eq!(open(MemberId(to.0 ^ 1), &frame).is_err(), message.value.is_statement());
+    assert_eq!(open(MemberId(to.0 ^ 1), &frame).is_err(), message.is_statement());
     if let Some(signed) = signed {
-        assert_eq!(signed.spot_terms(), SpotTerms::of(&message.extensions));
-        assert_eq!(signed.charging_terms(), ChargingTerms::of(&message.extensions));
+        let (charging, spot) = match message {
+            negotiation::Message::Offer(offer) => (offer.charging, offer.spot),
+            negotiation::Message::Accepted(accepted) => (accepted.charging, accepted.spot),
+            _ => (None, None),
+        };
+        assert_eq!((signed.charging_terms(), signed.spot_terms()), (charging, spot));
     }
 }
 
 fn custody_frame(frame: &[u8]) -> bool {
-    let Ok((messages, _)) = custody::open_extended_frame(MEMBER, frame) else { return false };
+    let Ok((messages, _)) = custody::open_frame(MEMBER, frame) else { return false };
     messages.into_iter().for_each(custody_message);
     true
 }
 
 /// A message within the limits arrives unchanged. No member writes or claims under another's epoch.
-fn custody_message(message: Extended<custody::Message>) {
-    let author = match &message.value {
+fn custody_message(message: custody::Message) {
+    let author = match &message {
         custody::Message::Write(write) => Some(write.record.written.member),
         custody::Message::Claim(claim) => Some(claim.epoch.member),
         _ => None,
     };
-    let frame = custody::seal_extended_frames(std::slice::from_ref(&message)).concat();
-    assert!(author.is_none_or(|author| custody::open_extended_frame(MemberId(author.0 ^ 1), &frame).is_err()));
-    match custody::open_extended_frame(author.unwrap_or(MEMBER), &frame) {
+    let frame = custody::seal_frames(std::slice::from_ref(&message)).concat();
+    assert!(author.is_none_or(|author| custody::open_frame(MemberId(author.0 ^ 1), &frame).is_err()));
+    match custody::open_frame(author.unwrap_or(MEMBER), &frame) {
         Err(custody::OpenFrameError::Bounds { .. }) => {}
         result => assert_eq!(result.expect("its own frame"), (vec![message], 0)),
     }
@@ -157,12 +151,15 @@ const EMPTY: u8 = 0;
 /// A `PoolEntry` with its terms, its `PoolStatus`, and no shapes.
 pub(crate) fn catalogue_rows() -> [Vec<u8>; 3] {
     let server = Quantity { cpu_milli: 64_000, memory_bytes: 1 << 39, storage_bytes: 1 << 40, chip_milli: 0 };
-    let backend = (true, true, VolumePlace::Server, true, true, 1_u32);
-    let head = ("main", ComputeClass::General, Firmness::Held, backend, PriceList::default(), Some(500_u32));
-    let entry = (head, EMPTY, vec![("cpu", None::<u8>, server, 2_u32)], PoolDetails::default());
-    let terms = Extensions::of(Tag::optional(104), &PoolTerms::default());
+    let entry = serde_json::json!({
+        "name": "main", "class": ComputeClass::General, "firmness": Firmness::Held, "commands": true, "images": true,
+        "volumes": VolumePlace::Server, "gangs": true, "stops_on_lapse": true, "job_features": 1,
+        "price": PriceList::default(), "carbon_g_per_kwh": 500, "identifiers": [], "details": PoolDetails::default(),
+        "classes": [{ "name": "cpu", "chip": null, "per_server": server, "servers": 2 }],
+        "terms": { "egress_gib_micro": 5, "requires_chips": true },
+    });
     let class = (2_u32, server, server, 1_u32, 1_u16, Some((server, server)));
-    [encode(&Extended::new(entry, terms)), encode(&(false, false, 3_u32, Some(60_u64), vec![class])), encode(&EMPTY)]
+    [entry.to_string().into_bytes(), encode(&(false, false, 3_u32, Some(60_u64), vec![class])), encode(&EMPTY)]
 }
 
 /// Delivers the rows in pages of `page_bytes`, under a matching manifest and report.

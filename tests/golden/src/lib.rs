@@ -52,6 +52,11 @@ pub fn exact(name: &str, bytes: &[u8]) {
     assert_eq!(released.trim_end(), hex, "the released format {name} has changed");
 }
 
+/// A few values of `T` that together have every field and variant.
+pub fn samples_of<T: DeserializeOwned>() -> Vec<T> {
+    samples::of(true).expect("a type without tagged, untagged or flattened parts")
+}
+
 /// The samples that [`binary`] first recorded as `name`.
 pub fn bytes(name: &str) -> Vec<Vec<u8>> {
     first_recorded(name, &|| Err("check it with `binary` first".to_owned())).lines().map(bytes_of).collect()

@@ -24,6 +24,7 @@ const TEXTS: &[&str] = &[
     "5s",
     "5",
     "AAEC",
+    "[]",
     "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f",
 ];
 /// Tried in turn where a type validates its number. The first is a month.

@@ -381,12 +381,18 @@ fn the_node_reads_one_clock() {
 
 /// The OpenAPI document names a schema after its type or `as`, and silently keeps only one of each name.
 #[test]
-fn only_the_legacy_module_parses_a_detail() {
+fn only_the_wording_module_parses_a_detail() {
     let is_protocol = |source: &&Source| {
         ["cpi/", "consensus/", "node/"].iter().any(|folder| source.path.starts_with(folder))
-            && !["node/interfaces/cli/", "node/interfaces/commands/", "/legacy"]
-                .iter()
-                .any(|exempt| source.path.contains(exempt))
+            && ![
+                "node/interfaces/cli/",
+                "node/interfaces/commands/",
+                "/legacy",
+                "negotiation/wording.rs",
+                "node/migrate/",
+            ]
+            .iter()
+            .any(|exempt| source.path.contains(exempt))
             && !source.is_test()
     };
     let parses = |source: &&Source| {
@@ -395,7 +401,7 @@ fn only_the_legacy_module_parses_a_detail() {
             .iter()
             .any(|call| code.contains(&format!("detail.{call}")))
     };
-    let problem = |source: &Source| format!("{}: use an extension instead of parsing a detail", source.path);
+    let problem = |source: &Source| format!("{}: use a typed field instead of parsing a detail", source.path);
     fail_on(sources().iter().filter(is_protocol).filter(parses).map(problem).collect());
 }
 

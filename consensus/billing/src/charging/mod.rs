@@ -21,9 +21,8 @@ pub(crate) use sale::SaleCharging;
 use crate::run::{Run, Sale, Side};
 use crate::store::{self, Key, ReadError, Store, Table, Write};
 use consensus_base::time::Timestamp;
-use consensus_core::extension::{Extensions, tags};
 use consensus_core::negotiation::{
-    ChargingTerms, CheckpointMark, LeasePhase, LeaseRecord, Record, Restored, Row, RowExtensions, RunEnding,
+    ChargingTerms, CheckpointMark, LeasePhase, LeaseRecord, Record, Restored, RunEnding,
 };
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
@@ -50,23 +49,22 @@ pub enum Fact {
 
 impl Fact {
     /// The facts in records that have become durable.
-    pub fn of_records(records: &[Record], rows: &RowExtensions) -> impl Iterator<Item = Self> {
+    pub fn of_records(records: &[Record]) -> impl Iterator<Item = Self> {
         let leases = records.iter().filter_map(|record| match record {
-            Record::Lease(lease) => Some(Self::of_lease(lease, &rows.of(record))),
+            Record::Lease(lease) => Some(Self::of_lease(lease)),
             _ => None,
         });
         leases.flatten().flatten()
     }
 
     /// The facts in the state that a node loaded at its start.
-    pub fn of_restart(restored: &Restored, rows: &RowExtensions) -> impl Iterator<Item = Self> {
-        restored.leases.iter().flat_map(|lease| Self::of_lease(lease, &rows.get(Row::Lease(lease.attempt)))).flatten()
+    pub fn of_restart(restored: &Restored) -> impl Iterator<Item = Self> {
+        restored.leases.iter().flat_map(Self::of_lease).flatten()
     }
 
-    fn of_lease(lease: &LeaseRecord, extensions: &Extensions) -> [Option<Self>; 2] {
-        let terms = (lease.phase != LeasePhase::Accepted).then(|| ChargingTerms::of(extensions)).flatten();
-        let delay =
-            extensions.get(tags::STOP_DELAY).filter(|(from, until)| lease.phase == LeasePhase::Ended && from < until);
+    fn of_lease(lease: &LeaseRecord) -> [Option<Self>; 2] {
+        let terms = lease.facts.charging.clone().filter(|_| lease.phase != LeasePhase::Accepted);
+        let delay = lease.facts.stop_delay.filter(|(from, until)| lease.phase == LeasePhase::Ended && from < until);
 
         [
             terms.map(|terms| Self::Terms(lease.attempt, terms)),

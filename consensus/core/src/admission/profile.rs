@@ -1,6 +1,7 @@
 //! The part of a task's record that its provider may know.
 
 use super::{Admission, Guest, TaskKind, TaskNeeds};
+use crate::json::is_default;
 use crate::negotiation::volumes::host_key;
 use serde::{Deserialize, Serialize};
 
@@ -49,9 +50,13 @@ impl From<&TaskKind> for RunKind {
 ///
 /// A provider trusts the sent `needs` only to select servers. Those of a lease come from its own reading of the document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RunProfile {
+    #[serde(skip_serializing_if = "is_default")]
     pub kind: RunKind,
+    #[serde(skip_serializing_if = "is_default")]
     pub needs: TaskNeeds,
+    #[serde(skip_serializing_if = "is_default")]
     pub guest: Option<Guest>,
 }
 

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// Maximum number of rates for one class. Further ones are merged into the last.
 const STEPS_MAX: usize = 24;
 
-/// The public prices of a server class at one time. Peers receive them by position.
+/// The public prices of a server class at one time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClassRate {
     pub price: ClassPrice,

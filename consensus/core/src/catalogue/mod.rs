@@ -15,8 +15,8 @@
 //! negotiator. After each input, drain `poll_update` and `poll_fetch`, then re-arm `poll_timeout`.
 //!
 //! A `Report` does not depend on earlier ones, so the next one replaces a lost one. Once the statuses stop changing
-//! they become the baseline, so an idle report has about 50 bytes for any number of pools. Every row and message can
-//! carry `Extensions`. The driver authenticates the sender of each message.
+//! they become the baseline, so an idle report has about 50 bytes for any number of pools. The driver authenticates
+//! the sender of each message.
 
 pub(crate) mod coming;
 mod publisher;

@@ -1,20 +1,25 @@
 //! What a pool's runs find on its servers, as far as environments depend on it.
 
+use crate::json::is_default;
 use cpi::task::job::{Architecture, JobFeatures};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A pool's default image and architecture. Peers receive it by position.
+/// A pool's default image and architecture.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct PoolSoftware {
     /// The image of tasks that name none.
+    #[serde(skip_serializing_if = "is_default")]
     pub default_image: Option<String>,
     /// Its server classes with Arm processors.
+    #[serde(skip_serializing_if = "is_default")]
     pub arm_classes: BTreeSet<String>,
     /// Whether it builds no environments, because its runs reach no package index.
+    #[serde(skip_serializing_if = "is_default")]
     pub declines_builds: bool,
-    /// The major version of CUDA that the drivers of a class support, if it is known. It has an extension of its own.
-    #[serde(skip)]
+    /// The major version of CUDA that the drivers of a class support, if it is known.
+    #[serde(skip_serializing_if = "is_default")]
     pub cuda: BTreeMap<String, u8>,
 }
 

@@ -2,6 +2,7 @@
 
 use super::coming::ComingRates;
 use super::software::PoolSoftware;
+use crate::json::is_default;
 use crate::negotiation::{BestPlace, ClassPrice, Digest, Outlook, Shape, SpotTerms};
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::{ChipModel, ComputeClass, Firmness, PriceList, Quantity, VolumePlace};
@@ -59,30 +60,38 @@ pub struct PoolDetails {
     /// For the server classes that have several networks, the servers in each. A gang runs within one.
     #[serde(skip)]
     pub domains: BTreeMap<String, Vec<BTreeSet<u32>>>,
-    /// Its default image and architecture. Sent as an extension of the row.
-    #[serde(skip)]
+    /// Its default image and architecture.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub software: PoolSoftware,
 }
 
-/// The terms of sale that a pool's one price list cannot state. Peers receive them by position.
+/// The terms of sale that a pool's one price list cannot state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct PoolTerms {
     /// Whether it has neither a valid tariff nor a price of its own. Other regions then see it as cordoned.
+    #[serde(skip_serializing_if = "is_default")]
     pub is_unpriced: bool,
     /// Whether its servers with chips take only tasks with chips.
+    #[serde(skip_serializing_if = "is_default")]
     pub requires_chips: bool,
     /// The prices of the server classes for which they differ from the pool's.
+    #[serde(skip_serializing_if = "is_default")]
     pub class_prices: BTreeMap<SmolStr, ClassPrice>,
     /// The price of one GiB of results that leave its region, in millionths.
+    #[serde(skip_serializing_if = "is_default")]
     pub egress_gib_micro: u64,
     /// `None` if it sells no spot capacity.
+    #[serde(skip_serializing_if = "is_default")]
     pub spot: Option<SpotTerms>,
     /// `None` if neither its prices nor its carbon intensity are expected to change.
+    #[serde(skip_serializing_if = "is_default")]
     pub outlook: Option<Arc<Outlook>>,
     /// If it can start more machines now, how long they usually take to accept work, in seconds.
+    #[serde(skip_serializing_if = "is_default")]
     pub lead_time_s: Option<u64>,
-    /// `None` if it has neither a tariff nor a series of prices, or runs an older release. It has a tag of its own.
-    #[serde(skip)]
+    /// `None` if it has neither a tariff nor a series of prices.
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) coming: Option<Arc<ComingRates>>,
 }
 
@@ -103,8 +112,7 @@ pub(crate) struct PoolEntry {
     pub identifiers: Vec<(StableKey, String)>,
     pub classes: Vec<ClassEntry>,
     pub details: PoolDetails,
-    /// Sent as an extension of the row.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub terms: PoolTerms,
 }
 

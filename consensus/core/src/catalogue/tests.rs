@@ -2,7 +2,6 @@
 
 use super::wire::{self, FetchResponse, Manifest, Pages};
 use super::*;
-use crate::extension::{Extended, Extensions, Tag};
 use crate::negotiation::{Digest, DigestPace, Shape};
 use bytes::Bytes;
 use consensus_base::time::Monotonic;
@@ -168,11 +167,12 @@ fn a_damaged_response_never_yields_another_catalogue() {
 }
 
 #[test]
-fn a_newer_release_can_add_facts_and_a_critical_one_hides_only_its_pool() {
+fn a_newer_release_can_add_facts_and_an_unreadable_row_hides_only_its_pool() {
     let (supply, mut pages, mut subscriber) = (supply(2), Pages::new(), pair().1);
-    let tagged = supply.catalogue.pools.iter().zip([Tag::critical(9_000), Tag::optional(9_001)]);
-    let entries: Vec<Bytes> =
-        tagged.map(|(it, tag)| wire::encode(&Extended::new(it, Extensions::of(tag, &7_u8)))).collect();
+    let mut rows: Vec<_> = supply.catalogue.pools.iter().map(|entry| serde_json::json!(entry)).collect();
+    rows[0]["firmness"] = "later".into();
+    rows[1]["later"] = 7.into();
+    let entries: Vec<Bytes> = rows.iter().map(|row| row.to_string().into()).collect();
     let statuses: Vec<Bytes> = supply.pools.iter().map(wire::encode).chain([wire::encode(&supply.shapes)]).collect();
     let [catalogue, baseline] = [entries, statuses].map(|rows| wire::write_table(&rows, |_| false, &mut pages));
     let manifest = wire::encode(&Manifest { catalogue, baseline });
@@ -181,10 +181,7 @@ fn a_newer_release_can_add_facts_and_a_critical_one_hides_only_its_pool() {
     let response = wire::encode(&FetchResponse { report, manifest, pages: pages.into_values().collect() });
     subscriber.handle_response(Monotonic(0), PEER, &response).unwrap();
     let Some(Update::Listed(listing)) = subscriber.poll_update() else { panic!("it is listed") };
-    assert_eq!(
-        listing.catalogue.pools,
-        [PoolEntry { terms: PoolTerms::default(), ..supply.catalogue.pools[1].clone() }]
-    );
+    assert_eq!(listing.catalogue.pools, supply.catalogue.pools[1..]);
     assert!(listing.digest.shapes.is_empty());
 }
 

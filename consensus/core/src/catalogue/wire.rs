@@ -1,8 +1,8 @@
 //! Messages and pages. A table is a sequence of length-prefixed rows, and its pages are consecutive pieces of that.
+//!
+//! A pool's row of static facts is JSON, so that it can gain fields. Everything else is sent often, and is bincode.
 
-use super::software::PoolSoftware;
-use super::supply::{PoolEntry, PoolTerms};
-use crate::extension::{Extended, Extensions, tags};
+use super::supply::PoolEntry;
 use bytes::{Buf as _, Bytes};
 use consensus_base::codec;
 use consensus_base::codec::CodecError;
@@ -10,9 +10,8 @@ use cpi::ids::ContentDigest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-pub(super) const VERSION: u8 = 1;
+pub(super) const VERSION: u8 = 2;
 /// Maximum size of a report, in bytes.
 pub const REPORT_BYTES_MAX: usize = 16 << 10;
 /// Maximum size of a fetch request or response, in bytes.
@@ -100,31 +99,17 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Bytes {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], bytes_max: usize) -> Result<T, CodecError> {
-    codec::decode::<Extended<T>>(VERSION, bytes, bytes_max).map(|extended| extended.value)
+    codec::decode(VERSION, bytes, bytes_max)
 }
 
 pub(super) fn encode_entry(entry: &PoolEntry) -> Bytes {
-    let terms = (entry.terms != PoolTerms::default()).then(|| Extensions::of(tags::POOL_TERMS, &entry.terms));
-    let mut extensions = terms.unwrap_or_default();
-    if entry.details.software != PoolSoftware::default() {
-        extensions.set(tags::POOL_SOFTWARE, &entry.details.software);
-    }
-    if !entry.details.software.cuda.is_empty() {
-        extensions.set(tags::POOL_CUDA, &entry.details.software.cuda);
-    }
-    if let Some(coming) = entry.terms.coming.as_deref() {
-        extensions.set(tags::COMING_RATES, coming);
-    }
-    encode(&Extended::new(entry, extensions))
+    serde_json::to_vec(entry).expect("catalogues have only plain fields").into()
 }
 
-pub(super) fn decode_entry(row: &[u8]) -> Result<PoolEntry, CodecError> {
-    let Extended { mut value, extensions } = codec::decode::<Extended<PoolEntry>>(VERSION, row, PAGES_BYTES_MAX)?;
-    value.details.software = extensions.get(tags::POOL_SOFTWARE).unwrap_or_default();
-    value.details.software.cuda = extensions.get(tags::POOL_CUDA).unwrap_or_default();
-    value.terms = extensions.get(tags::POOL_TERMS).unwrap_or_default();
-    value.terms.coming = extensions.get(tags::COMING_RATES).filter(|it| it.is_valid(&value.classes)).map(Arc::new);
-    Ok(value)
+pub(super) fn decode_entry(row: &[u8]) -> Result<PoolEntry, serde_json::Error> {
+    let mut entry: PoolEntry = serde_json::from_slice(row)?;
+    entry.terms.coming.take_if(|rates| !rates.is_valid(&entry.classes));
+    Ok(entry)
 }
 
 /// Adds a table to `pages` and returns its hashes. A page ends after each row for which `ends_page` is true.

@@ -2,7 +2,7 @@
 
 use super::message::Message;
 use super::record::CustodyRecord;
-use crate::negotiation::{Attempt, PersistId, Record, RestoredTask, TaskEvent, TaskRecord};
+use crate::negotiation::{Attempt, Canceller, PersistId, Record, RestoredTask, TaskEvent, TaskRecord};
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::Durability;
 use std::sync::Arc;
@@ -70,7 +70,7 @@ pub enum Input {
         /// The task.
         task: TaskId,
         /// The requester.
-        principal: String,
+        by: Canceller,
     },
 }
 
@@ -159,6 +159,6 @@ pub enum Action {
         /// The task.
         task: TaskId,
         /// The requester.
-        principal: String,
+        by: Canceller,
     },
 }

@@ -5,7 +5,6 @@ use super::custodian::{Custodian, Effect};
 use super::kept::{Claiming, Following, Kept, Role};
 use super::message::{Claim, Message};
 use super::record::CustodyRecord;
-use crate::extension::Extensions;
 use crate::negotiation::Record;
 use consensus_base::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
@@ -37,14 +36,8 @@ impl Custodian {
         let Some(counter) = kept.record.promised.counter.checked_add(1) else { return };
         let epoch = Epoch { counter, member: me };
         let (newest, others, after) = (kept.record.clone(), kept.others(me), kept.persist);
-        let claiming = Claiming {
-            epoch,
-            promises: BTreeSet::new(),
-            newest: (*newest).clone(),
-            extensions: kept.extensions.clone(),
-            live_holder: None,
-            pause_ms,
-        };
+        let claiming =
+            Claiming { epoch, promises: BTreeSet::new(), newest: (*newest).clone(), live_holder: None, pause_ms };
         self.turn(id, Role::Claiming(Box::new(claiming)));
         if others.is_empty() {
             // Sole custodian: the promise and the new state are persisted together.
@@ -74,15 +67,7 @@ impl Custodian {
 
     /// Handles a promise. The claimant promises the epoch to itself only after the first other custodian does;
     /// otherwise it would refuse the steps of a live holder that only it cannot reach.
-    pub(super) fn promised(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        id: TaskId,
-        epoch: Epoch,
-        record: CustodyRecord,
-        extensions: Extensions,
-    ) {
+    pub(super) fn promised(&mut self, now: Now, from: MemberId, id: TaskId, epoch: Epoch, record: CustodyRecord) {
         let Some(kept) = self.tasks.get_mut(&id) else { return };
         let is_custodian = kept.is_custodian(from);
         let Role::Claiming(claiming) = &mut kept.role else { return };
@@ -91,7 +76,6 @@ impl Custodian {
         }
         if record.version() > claiming.newest.version() {
             claiming.newest = CustodyRecord { promised: epoch, ..record };
-            claiming.extensions.advance(extensions);
         }
         claiming.promises.insert(from);
         if kept.record.promised < epoch {
@@ -132,7 +116,6 @@ impl Custodian {
         };
         let record = Arc::new(record);
         kept.record = Arc::clone(&record);
-        kept.extensions = claiming.extensions.clone();
         if holds {
             self.begin_holding(id, Some(writer).filter(|writer| *writer != me));
         } else {

@@ -9,9 +9,8 @@ use super::message::Message;
 use super::ring;
 use super::ring::Seat;
 use crate::admission::Release;
-use crate::extension::Extensions;
 use crate::negotiation::timers::Timers;
-use crate::negotiation::{Attempt, Canceller, Output, PersistId, Record, RestoredTask, Row, RowExtensions};
+use crate::negotiation::{Attempt, Canceller, PersistId, Record, RestoredTask};
 use consensus_base::table::Table;
 use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{Epoch, MemberId, TaskId};
@@ -60,7 +59,7 @@ pub struct CustodyStats {
     pub adopted: u64,
     /// Total tasks returned or lost to another holder.
     pub superseded: u64,
-    /// Copies refused because of `kept_per_member_max`.
+    /// Copies refused because of `kept_per_member_max`, or because their task needs a later release.
     pub turned_away: u64,
     /// Custodians replaced.
     pub reseated: u64,
@@ -93,12 +92,12 @@ pub struct Custodian {
     pub(super) adopted: BTreeSet<TaskId>,
     /// Open tasks of this origin for which this node is not a custodian.
     pub(super) absent: BTreeMap<TaskId, Absent>,
-    parked: BTreeMap<TaskId, Vec<(MemberId, Message, Extensions)>>,
+    parked: BTreeMap<TaskId, Vec<(MemberId, Message)>>,
     /// First writes of unknown tasks from members other than their origin, until another custodian vouches for them.
-    pub(super) unvouched: BTreeMap<TaskId, (MemberId, super::message::Write, Extensions)>,
+    pub(super) unvouched: BTreeMap<TaskId, (MemberId, super::message::Write)>,
     effects: VecDeque<(PersistId, Effect)>,
     pub(super) timers: Timers<Due>,
-    pub(super) out: VecDeque<Output<Action>>,
+    pub(super) out: VecDeque<Action>,
     last: PersistId,
     pub(super) stats: CustodyStats,
 }
@@ -133,10 +132,6 @@ impl Custodian {
     /// Restores the open tasks on disk; call it before handling any step or message. Tasks that this node held are
     /// claimed again under a higher epoch, and the others are followed.
     pub fn restore(&mut self, now: Now, tasks: Vec<RestoredTask>) {
-        self.restore_extended(now, tasks, &RowExtensions::default());
-    }
-
-    pub(crate) fn restore_extended(&mut self, now: Now, tasks: Vec<RestoredTask>, rows: &RowExtensions) {
         for RestoredTask { record, custody, .. } in tasks {
             let id = custody.task;
             if custody.closed || !custody.is_seated(self.me) {
@@ -148,7 +143,7 @@ impl Custodian {
             if holder == self.me || custody.custodians.len() < ring::CUSTODIANS {
                 self.queue.insert(id);
             }
-            self.insert(now, Some(Arc::new(record)), custody, rows.get(Row::Task(id)), holder, None);
+            self.insert(now, Some(Arc::new(record)), custody, holder, None);
         }
         self.begin_claims(now);
     }
@@ -163,17 +158,12 @@ impl Custodian {
 
     /// Applies one input. Afterwards drain `poll_action` and re-arm `poll_timeout`.
     pub fn handle(&mut self, now: Now, input: Input) {
-        self.handle_extended(now, input, Extensions::default());
-    }
-
-    /// Like [`Self::handle`], with the extensions of the input's message or loaded task.
-    pub(crate) fn handle_extended(&mut self, now: Now, input: Input, extensions: Extensions) {
         match input {
-            Input::Step { record, task, events } => self.step(now, record, task, events, &RowExtensions::default()),
+            Input::Step { record, task, events } => self.step(now, record, task, events),
             Input::Stored { task, revision } => self.stored(now, task, revision),
             Input::Persisted { up_to } => self.persisted(now, up_to),
-            Input::Message { from, message } => self.message(now, from, message, extensions),
-            Input::Loaded { task, found } => self.loaded(now, task, found, &extensions),
+            Input::Message { from, message } => self.message(now, from, message),
+            Input::Loaded { task, found } => self.loaded(now, task, found),
             Input::Member { member, city, country, active } => {
                 let info = self.members.entry(member).or_default();
                 (info.city, info.country, info.active) = (city, country, active);
@@ -187,7 +177,7 @@ impl Custodian {
                     info.reachable = reachable;
                 }
             }
-            Input::Cancel { task, principal } => self.request_cancel(now, task, Canceller::of(&extensions, &principal)),
+            Input::Cancel { task, by } => self.request_cancel(now, task, by),
         }
     }
 
@@ -206,10 +196,6 @@ impl Custodian {
     /// Returns the next action for the driver, or `None` if there is none.
     #[must_use]
     pub fn poll_action(&mut self) -> Option<Action> {
-        self.poll_output().map(|output| output.action)
-    }
-
-    pub(crate) fn poll_output(&mut self) -> Option<Output<Action>> {
         self.out.pop_front()
     }
 
@@ -264,27 +250,12 @@ impl Custodian {
     // ---- helpers shared by the three roles
 
     pub(super) fn act(&mut self, action: Action) {
-        self.out.push_back(action.into());
+        self.out.push_back(action);
     }
 
     pub(super) fn persist(&mut self, records: Vec<Record>, effect: Option<Effect>) -> PersistId {
-        self.persist_extended(records, RowExtensions::default(), effect)
-    }
-
-    /// A custody record, which comes last, is stored with the extensions that its task has in memory.
-    pub(super) fn persist_extended(
-        &mut self,
-        records: Vec<Record>,
-        mut rows: RowExtensions,
-        effect: Option<Effect>,
-    ) -> PersistId {
-        if let Some(Record::Custody(record)) = records.last()
-            && let Some(kept) = self.tasks.get(&record.task)
-        {
-            rows.insert(Row::Task(record.task), kept.extensions.clone());
-        }
         self.last.0 += 1;
-        self.out.push_back(Output { rows, ..Action::Persist { id: self.last, records }.into() });
+        self.out.push_back(Action::Persist { id: self.last, records });
         if let Some(effect) = effect {
             self.effects.push_back((self.last, effect));
         }
@@ -292,11 +263,7 @@ impl Custodian {
     }
 
     pub(super) fn send(&mut self, to: MemberId, message: Message, after: Option<PersistId>) {
-        let has_state =
-            matches!(message, Message::Write(_) | Message::Claim(_) | Message::Promise { .. } | Message::Told { .. });
-        let kept = message.task().filter(|_| has_state).and_then(|task| self.tasks.get(&task));
-        let extensions = kept.map(|kept| kept.extensions_for(&message)).unwrap_or_default();
-        self.out.push_back(Output { extensions, ..Action::Send { to, message, after }.into() });
+        self.act(Action::Send { to, message, after });
     }
 
     /// Arms a task's timer, unless it is due sooner.
@@ -314,14 +281,13 @@ impl Custodian {
         now: Now,
         task: Option<Arc<crate::negotiation::TaskRecord>>,
         record: super::CustodyRecord,
-        extensions: Extensions,
         holder: MemberId,
         boot: Option<u64>,
     ) {
         let id = record.task;
         let role = Role::Following(Following { holder, boot, since: now.mono });
         let record = Arc::new(record);
-        let kept = Kept::new(task, record, extensions, role);
+        let kept = Kept::new(task, record, role);
         self.share(now, &kept.record, true);
         self.peers.entry(holder).or_default().followed.insert(id);
         self.absent.remove(&id);
@@ -354,8 +320,8 @@ impl Custodian {
         };
         let cancel_by = kept.cancel_by.take_if(|_| matches!(kept.role, Role::Following(_)) && by != self.me);
         kept.due = None;
-        let (record, extensions) = (Arc::clone(&kept.record), kept.extensions.clone());
-        self.leave(&record, &extensions, before, by, cancel_by);
+        let record = Arc::clone(&kept.record);
+        self.leave(&record, before, by, cancel_by);
         match &self.tasks[&id].role {
             Role::Following(_) => drop(self.peers.entry(by).or_default().followed.insert(id)),
             Role::Claiming(_) => self.claiming += 1,
@@ -365,14 +331,7 @@ impl Custodian {
     }
 
     /// Cleans up after leaving a role. Forwards a pending cancellation (`cancel_by`) to the new holder `by`.
-    fn leave(
-        &mut self,
-        record: &super::CustodyRecord,
-        extensions: &Extensions,
-        role: Role,
-        by: MemberId,
-        cancel_by: Option<Canceller>,
-    ) {
+    fn leave(&mut self, record: &super::CustodyRecord, role: Role, by: MemberId, cancel_by: Option<Canceller>) {
         let id = record.task;
         self.timers.disarm(Due::Task(id));
         if let Some(principal) = cancel_by.filter(|_| by != self.me) {
@@ -393,7 +352,7 @@ impl Custodian {
                     self.act(Action::Superseded { task: id, by });
                     if let Some(cancel) = record.cancel.as_ref().filter(|_| by != self.me) {
                         // The cancellation may not have committed, so forward it to the new holder.
-                        self.send_cancel(by, id, &Canceller::of(extensions, &cancel.principal));
+                        self.send_cancel(by, id, &cancel.by);
                     }
                 }
             }
@@ -402,8 +361,8 @@ impl Custodian {
 
     /// Forgets a task; its rows stay on disk.
     pub(super) fn forget(&mut self, now: Now, id: TaskId) {
-        let Some(Kept { record, extensions, role, cancel_by, .. }) = self.tasks.swap_remove(&id) else { return };
-        self.leave(&record, &extensions, role, record.holder(), cancel_by);
+        let Some(Kept { record, role, cancel_by, .. }) = self.tasks.swap_remove(&id) else { return };
+        self.leave(&record, role, record.holder(), cancel_by);
         self.share(now, &record, false);
         self.queue.remove(&id);
     }
@@ -438,7 +397,7 @@ impl Custodian {
         }
     }
 
-    fn message(&mut self, now: Now, from: MemberId, message: Message, extensions: Extensions) {
+    fn message(&mut self, now: Now, from: MemberId, message: Message) {
         let boot = match &message {
             Message::Beat { boot } => Some(*boot),
             Message::Write(write) => Some(write.boot),
@@ -453,7 +412,7 @@ impl Custodian {
         };
         let Some(id) = message.task() else { return };
         if self.tasks.contains_key(&id) {
-            self.about(now, from, message, extensions);
+            self.about(now, from, message);
             return;
         }
         match message {
@@ -469,10 +428,10 @@ impl Custodian {
         }
         let known = self.parked.len();
         match self.parked.get_mut(&id) {
-            Some(parked) if parked.len() < PARKED_EACH_MAX => parked.push((from, message, extensions)),
+            Some(parked) if parked.len() < PARKED_EACH_MAX => parked.push((from, message)),
             Some(_) => {}
             None if known < PARKED_MAX => {
-                self.parked.insert(id, vec![(from, message, extensions)]);
+                self.parked.insert(id, vec![(from, message)]);
                 self.act(Action::Load { task: id });
             }
             None => {}
@@ -480,20 +439,20 @@ impl Custodian {
     }
 
     /// Processes the messages that were waiting for a task to load.
-    fn loaded(&mut self, now: Now, id: TaskId, found: Option<Found>, stored: &Extensions) {
+    fn loaded(&mut self, now: Now, id: TaskId, found: Option<Found>) {
         let parked = self.parked.remove(&id).unwrap_or_default();
-        for (from, message, extensions) in parked {
+        for (from, message) in parked {
             if self.tasks.contains_key(&id) {
-                self.about(now, from, message, extensions);
+                self.about(now, from, message);
                 continue;
             }
             let found = match &found {
                 Some(Found::Gone(custody)) if self.is_custodian_again(&message, custody) => {
-                    self.about_new(now, from, message, extensions);
+                    self.about_new(now, from, message);
                     continue;
                 }
                 Some(Found::Gone(custody)) => {
-                    self.about_closed(from, &message, custody, stored);
+                    self.about_closed(from, &message, custody);
                     continue;
                 }
                 Some(Found::Task(found)) => Some(found),
@@ -501,59 +460,50 @@ impl Custodian {
             };
             match found {
                 Some(found) if self.is_custodian_again(&message, &found.custody) => {
-                    self.about_new(now, from, message, extensions);
+                    self.about_new(now, from, message);
                 }
                 Some(found) if found.custody.closed || !found.custody.is_seated(self.me) => {
-                    self.about_closed(from, &message, &found.custody, stored);
+                    self.about_closed(from, &message, &found.custody);
                 }
                 Some(found) => {
                     let holder = found.custody.holder();
-                    self.insert(
-                        now,
-                        Some(Arc::new(found.record.clone())),
-                        found.custody.clone(),
-                        stored.clone(),
-                        holder,
-                        None,
-                    );
-                    self.about(now, from, message, extensions);
+                    self.insert(now, Some(Arc::new(found.record.clone())), found.custody.clone(), holder, None);
+                    self.about(now, from, message);
                 }
-                None => self.about_new(now, from, message, extensions),
+                None => self.about_new(now, from, message),
             }
         }
     }
 
     /// Dispatches a message about a task in memory.
-    fn about(&mut self, now: Now, from: MemberId, message: Message, extensions: Extensions) {
+    fn about(&mut self, now: Now, from: MemberId, message: Message) {
         match message {
             Message::Beat { .. } | Message::Allowed { .. } => {}
-            Message::Write(write) => self.write(now, from, *write, extensions),
+            Message::Write(write) => self.write(now, from, *write),
             Message::Written { task, written, revision, events } => {
                 self.written(now, from, task, (written, revision), events);
             }
             Message::Lacks { task } => self.lacks(from, task),
             Message::Refused { task, promised } => self.refused(now, from, task, promised),
             Message::Claim(claim) => self.claimed(now, from, *claim),
-            Message::Promise { task, epoch, record } => self.promised(now, from, task, epoch, *record, extensions),
-            Message::Told { record } => self.on_closed_or_replaced(now, from, *record, extensions),
+            Message::Promise { task, epoch, record } => self.promised(now, from, task, epoch, *record),
+            Message::Told { record } => self.on_closed_or_replaced(now, from, *record),
             Message::Return { task, epoch } => self.returned(now, from, task, epoch),
             Message::Enquire { task } => self.on_enquiry(from, task),
             Message::Unknown { task } => self.unknown(now, from, task),
             Message::Vouch { task, epoch } => self.vouch(from, task, epoch),
             Message::Vouched { .. } => {}
             Message::Unsettled { task, fence } => self.unsettled(from, Attempt { task, fence }),
-            Message::Cancel { task, principal } => {
+            Message::Cancel { task, by } => {
                 if self.tasks.get(&task).is_some_and(|kept| may_cancel(kept, from)) {
-                    self.cancel_locally(task, Canceller::of(&extensions, &principal));
+                    self.cancel_locally(task, by);
                 }
             }
         }
     }
 
     pub(super) fn send_cancel(&mut self, to: MemberId, task: TaskId, by: &Canceller) {
-        let (extensions, principal) = by.encode();
-        let message = Message::Cancel { task, principal };
-        self.out.push_back(Output { extensions, ..Action::Send { to, message, after: None }.into() });
+        self.send(to, Message::Cancel { task, by: by.clone() }, None);
     }
 
     pub(crate) fn request_cancel(&mut self, now: Now, task: TaskId, principal: Canceller) {
@@ -573,8 +523,7 @@ impl Custodian {
     /// Cancels a held task immediately, and a task being claimed as soon as it is held.
     fn cancel_locally(&mut self, task: TaskId, principal: Canceller) {
         if self.is_holding(task) {
-            let (extensions, principal) = principal.encode();
-            self.out.push_back(Output { extensions, ..Action::Cancel { task, principal }.into() });
+            self.act(Action::Cancel { task, by: principal });
         } else if let Some(kept) = self.tasks.get_mut(&task)
             && (matches!(kept.role, Role::Claiming(_)) || kept.record.holder() == self.me)
         {

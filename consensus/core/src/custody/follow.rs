@@ -2,11 +2,11 @@
 
 use super::action::Action;
 use super::custodian::{Custodian, Due, Effect};
-use super::kept::{Following, Kept, Role, take_event_rows};
+use super::kept::{Following, Kept, Role};
 use super::message::{Claim, Message, Write};
 use super::record::CustodyRecord;
-use crate::extension::{Extended, Extensions};
-use crate::negotiation::{Attempt, Output, Record};
+use crate::admission::Release;
+use crate::negotiation::{Attempt, Record};
 use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{Epoch, MemberId, TaskId};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl Custodian {
     }
 
     /// Handles a write to a task in memory.
-    pub(super) fn write(&mut self, now: Now, from: MemberId, write: Write, mut extensions: Extensions) {
+    pub(super) fn write(&mut self, now: Now, from: MemberId, write: Write) {
         let id = write.record.task;
         let me = self.me;
         let Some(kept) = self.tasks.get_mut(&id) else { return };
@@ -73,8 +73,6 @@ impl Custodian {
             }
             return;
         }
-        let rows = take_event_rows(id, &mut extensions);
-        kept.extensions.advance(extensions);
         let mut record = write.record;
         record.promised = record.written;
         let before = std::mem::replace(&mut kept.record, Arc::new(record));
@@ -92,7 +90,7 @@ impl Custodian {
         let (written, revision, events) = (record.written, record.revision, record.events);
         let mut records: Vec<Record> = write.events.into_iter().map(Box::new).map(Record::Event).collect();
         records.push(Record::Custody(record));
-        let persist = self.persist_extended(records, rows, done.then_some(Effect::Closed(id)));
+        let persist = self.persist(records, done.then_some(Effect::Closed(id)));
         if let Some(kept) = self.tasks.get_mut(&id) {
             kept.persist = Some(persist);
         }
@@ -100,19 +98,19 @@ impl Custodian {
     }
 
     /// Handles a message about a task that this node does not store.
-    pub(super) fn about_new(&mut self, now: Now, from: MemberId, message: Message, extensions: Extensions) {
+    pub(super) fn about_new(&mut self, now: Now, from: MemberId, message: Message) {
         match message {
             Message::Write(write) if !self.knows_all(from, &write.record) => {}
             // Only the origin may introduce a task. An adopter that adds this node as a custodian needs a witness.
-            Message::Write(write) if write.record.origin != from => self.ask_to_vouch(from, *write, extensions),
-            Message::Write(write) => self.take_written(now, from, *write, extensions),
+            Message::Write(write) if write.record.origin != from => self.ask_to_vouch(from, *write),
+            Message::Write(write) => self.take_written(now, from, *write),
             Message::Claim(claim) if !self.knows_all(from, &claim.record) || !claim.record.is_seated(from) => {}
             Message::Claim(claim) => {
                 let id = claim.record.task;
                 let before = self.tasks.len();
                 // The claimant's state was written by a holder, so store it like a delayed write.
                 let holder = claim.record.holder();
-                let state = Extended::new(claim.record.clone(), extensions);
+                let state = claim.record.clone();
                 self.take_over(now, holder, claim.boot, state, claim.task.clone().map(Arc::new), None);
                 if self.tasks.len() > before {
                     self.claimed(now, from, *claim);
@@ -138,13 +136,13 @@ impl Custodian {
         !kept.closed && !kept.is_seated(self.me) && write.record.is_seated(self.me) && newer
     }
 
-    fn take_written(&mut self, now: Now, from: MemberId, write: Write, extensions: Extensions) {
+    fn take_written(&mut self, now: Now, from: MemberId, write: Write) {
         let Write { boot, record, task, events } = write;
-        self.take_over(now, from, boot, Extended::new(record, extensions), task.map(Arc::new), Some(events));
+        self.take_over(now, from, boot, record, task.map(Arc::new), Some(events));
     }
 
     /// Defers a first write until another custodian confirms that it promised the write's epoch.
-    fn ask_to_vouch(&mut self, from: MemberId, write: Write, extensions: Extensions) {
+    fn ask_to_vouch(&mut self, from: MemberId, write: Write) {
         let id = write.record.task;
         if write.task.is_none() {
             self.send(from, Message::Lacks { task: id }, None);
@@ -155,7 +153,7 @@ impl Custodian {
         if self.unvouched.len() >= UNVOUCHED_MAX && !self.unvouched.contains_key(&id) {
             self.unvouched.pop_first();
         }
-        self.unvouched.insert(id, (from, write, extensions));
+        self.unvouched.insert(id, (from, write));
         for witness in witnesses {
             self.send(witness, Message::Vouch { task: id, epoch }, None);
         }
@@ -172,13 +170,13 @@ impl Custodian {
 
     /// Accepts a deferred write once a witness confirms its epoch.
     pub(super) fn vouched(&mut self, now: Now, from: MemberId, id: TaskId, epoch: Epoch) {
-        let fits = |(writer, write, _): &(MemberId, Write, Extensions)| {
+        let fits = |(writer, write): &(MemberId, Write)| {
             write.record.written == epoch && *writer != from && write.record.is_seated(from)
         };
         if self.unvouched.get(&id).is_some_and(fits)
-            && let Some((writer, write, extensions)) = self.unvouched.remove(&id)
+            && let Some((writer, write)) = self.unvouched.remove(&id)
         {
-            self.take_written(now, writer, write, extensions);
+            self.take_written(now, writer, write);
         }
     }
 
@@ -188,7 +186,7 @@ impl Custodian {
         now: Now,
         holder: MemberId,
         boot: u64,
-        Extended { value: mut record, mut extensions }: Extended<CustodyRecord>,
+        mut record: CustodyRecord,
         task: Option<Arc<crate::negotiation::TaskRecord>>,
         events: Option<Vec<crate::negotiation::TaskEvent>>,
     ) {
@@ -202,6 +200,11 @@ impl Custodian {
             }
             return;
         };
+        if task.admission.min_release > Release::CURRENT {
+            // This release would drop the fields that it does not know.
+            self.stats.turned_away += 1;
+            return;
+        }
         let kept_of_it = self.peers.get(&holder).map_or(0, |peer| peer.followed.len());
         if kept_of_it >= self.config.kept_per_member_max {
             self.stats.turned_away += 1;
@@ -214,13 +217,12 @@ impl Custodian {
         records.push(Record::Custody(Arc::new(record.clone())));
         let closed = record.closed;
         let (written, revision, events) = (record.written, record.revision, record.events);
-        let rows = take_event_rows(id, &mut extensions);
-        self.insert(now, Some(task), record, extensions, holder, has_events.then_some(boot));
+        self.insert(now, Some(task), record, holder, has_events.then_some(boot));
         if has_events {
             // Only a write shows that the holder is alive; a claim does not.
             self.record_contact(now, holder, Some(boot));
         }
-        let persist = self.persist_extended(records, rows, closed.then_some(Effect::Closed(id)));
+        let persist = self.persist(records, closed.then_some(Effect::Closed(id)));
         if let Some(kept) = self.tasks.get_mut(&id) {
             kept.persist = Some(persist);
         }
@@ -229,15 +231,8 @@ impl Custodian {
         }
     }
 
-    /// Handles a message about a task that is closed or for which this node was replaced. `stored` are the
-    /// extensions of `record`.
-    pub(super) fn about_closed(
-        &mut self,
-        from: MemberId,
-        message: &Message,
-        record: &CustodyRecord,
-        stored: &Extensions,
-    ) {
+    /// Handles a message about a task that is closed or for which this node was replaced.
+    pub(super) fn about_closed(&mut self, from: MemberId, message: &Message, record: &CustodyRecord) {
         let reply = match message {
             Message::Unsettled { task, fence } => {
                 if record.closed {
@@ -255,8 +250,7 @@ impl Custodian {
             },
             _ => Message::Told { record: Box::new(record.clone()) },
         };
-        let extensions = if matches!(reply, Message::Told { .. }) { stored.clone() } else { Extensions::default() };
-        self.out.push_back(Output { extensions, ..Action::Send { to: from, message: reply, after: None }.into() });
+        self.send(from, reply, None);
     }
 
     /// Acknowledges a provider's ended run if the task is closed. Open tasks are left to their holder.
@@ -387,13 +381,7 @@ impl Custodian {
     }
 
     /// Handles a custodian's report that a task is closed or that this node was replaced.
-    pub(super) fn on_closed_or_replaced(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        mut record: CustodyRecord,
-        extensions: Extensions,
-    ) {
+    pub(super) fn on_closed_or_replaced(&mut self, now: Now, from: MemberId, mut record: CustodyRecord) {
         let id = record.task;
         let me = self.me;
         let Some(kept) = self.tasks.get_mut(&id) else { return };
@@ -413,7 +401,10 @@ impl Custodian {
             return;
         }
         record.promised = record.written.max(kept.record.promised);
-        kept.extensions.advance(extensions);
+        // A tombstone has no facts, and billing still needs those that are known here.
+        if *record.facts == Default::default() {
+            record.facts = Arc::clone(&kept.record.facts);
+        }
         let record = Arc::new(record);
         let before = std::mem::replace(&mut kept.record, Arc::clone(&record));
         let holder = record.promised.member;

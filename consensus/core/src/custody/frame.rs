@@ -1,7 +1,7 @@
 //! Batches the custody messages for one peer into versioned, size-limited frames, and validates received frames.
+//! A frame is the bincode of a list of byte strings, and each of those is the JSON of one message.
 
 use super::message::Message;
-use crate::extension::Extended;
 use bytes::Bytes;
 use consensus_base::codec;
 use consensus_base::codec::CodecError;
@@ -13,7 +13,7 @@ pub const FRAME_BYTES_MAX: usize = 1 << 20;
 const FRAME_BYTES_FULL: usize = 192 << 10;
 /// Maximum number of messages per frame.
 const MESSAGES_MAX: usize = 512;
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 
 /// Why a frame was refused.
 #[derive(Debug, thiserror::Error)]
@@ -33,21 +33,12 @@ pub enum OpenFrameError {
 
 /// Packs messages into as few frames as fit.
 pub fn seal_frames(messages: &[Message]) -> Vec<Vec<u8>> {
-    seal(messages)
-}
-
-/// Like [`seal_frames`], with extensions.
-pub fn seal_extended_frames(messages: &[Extended<Message>]) -> Vec<Vec<u8>> {
-    seal(messages)
-}
-
-fn seal(messages: &[impl serde::Serialize]) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     let mut batch: Vec<Bytes> = Vec::new();
     let mut bytes = 0;
     let close = |batch: &mut Vec<Bytes>| codec::encode(VERSION, &std::mem::take(batch)).expect("plain bytes");
     for message in messages {
-        let encoded = codec::encode(VERSION, message).expect("messages have only plain fields");
+        let encoded = serde_json::to_vec(message).expect("messages have only plain fields");
         if !batch.is_empty() && (bytes + encoded.len() > FRAME_BYTES_FULL || batch.len() >= MESSAGES_MAX) {
             frames.push(close(&mut batch));
             bytes = 0;
@@ -67,20 +58,14 @@ fn seal(messages: &[impl serde::Serialize]) -> Vec<Vec<u8>> {
 /// # Errors
 /// [`OpenFrameError`]; nothing of a refused frame is used.
 pub fn open_frame(from: MemberId, bytes: &[u8]) -> Result<(Vec<Message>, usize), OpenFrameError> {
-    let (messages, unreadable) = open_extended_frame(from, bytes)?;
-    Ok((messages.into_iter().map(|message| message.value).collect(), unreadable))
-}
-
-/// Like [`open_frame`], and keeps extensions. A message with an unknown critical one counts as undecodable.
-pub fn open_extended_frame(from: MemberId, bytes: &[u8]) -> Result<(Vec<Extended<Message>>, usize), OpenFrameError> {
     let batch: Vec<Bytes> = codec::decode(VERSION, bytes, FRAME_BYTES_MAX)?;
     let (mut messages, mut unreadable) = (Vec::with_capacity(batch.len().min(MESSAGES_MAX)), 0);
     for (index, encoded) in batch.iter().enumerate() {
-        let Ok(message) = codec::decode::<Extended<Message>>(VERSION, encoded, FRAME_BYTES_MAX) else {
+        let Ok(message) = serde_json::from_slice::<Message>(encoded) else {
             unreadable += 1;
             continue;
         };
-        if index >= MESSAGES_MAX || !message.value.is_bounded(from) || !message.extensions.is_bounded() {
+        if index >= MESSAGES_MAX || !message.is_bounded(from) {
             return Err(OpenFrameError::Bounds { index, from });
         }
         messages.push(message);
@@ -96,7 +81,7 @@ mod tests {
     #[test]
     fn unknown_message_does_not_invalidate_its_frame() {
         let known = Message::Lacks { task: TaskId([1; 16]) };
-        let messages = vec![codec::encode(VERSION, &99_u32).unwrap(), codec::encode(VERSION, &known).unwrap()];
+        let messages = vec![br#"{"Later":{}}"#.to_vec(), serde_json::to_vec(&known).unwrap()];
         let frame = codec::encode(VERSION, &messages).unwrap();
         assert_eq!(open_frame(MemberId(1), &frame).unwrap(), (vec![known], 1));
         assert!(open_frame(MemberId(1), &frame[1..]).is_err(), "no frame at all");

@@ -10,9 +10,7 @@ use super::record::CustodyRecord;
 use super::releases::older_than;
 use super::ring;
 use super::ring::CUSTODIANS;
-use crate::admission::Release;
-use crate::extension::{Extended, tags};
-use crate::negotiation::{Output, RestoredTask, Row, RowExtensions, TaskEvent, TaskRecord};
+use crate::negotiation::{RestoredTask, TaskEvent, TaskRecord};
 use consensus_base::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use cpi::task::Durability;
@@ -34,13 +32,12 @@ impl Custodian {
         record: Arc<CustodyRecord>,
         task: Option<Arc<TaskRecord>>,
         events: Vec<TaskEvent>,
-        rows: &RowExtensions,
     ) {
         let id = record.task;
         let (me, history_ms) = (self.me, self.config.history_every_ms);
         let Some(kept) = self.tasks.get_mut(&id) else {
             if task.is_some() {
-                self.hold_submitted(now, record, task, events, rows);
+                self.hold_submitted(now, record, task, events);
             }
             return;
         };
@@ -49,12 +46,11 @@ impl Custodian {
             return;
         }
         let before = std::mem::replace(&mut kept.record, record);
-        let extensions_before = std::mem::replace(&mut kept.extensions, rows.get(Row::Task(id)));
         if holding.others.is_empty() && kept.record.seats().eq([me]) {
             // Sole custodian: nothing to replicate.
             return;
         }
-        let urgent = kept.record.differs(&before) || kept.extensions != extensions_before;
+        let urgent = kept.record.differs(&before);
         let mut left = Vec::new();
         if kept.record.custodians != before.custodians || kept.record.former != before.former {
             holding.reseating = false;
@@ -70,7 +66,7 @@ impl Custodian {
         if urgent {
             holding.pause_ms = 0;
         }
-        kept.remember(events, rows);
+        kept.remember(events);
         if !left.is_empty() || kept.record.custodians != before.custodians {
             let after = kept.record.clone();
             self.share(now, &before, false);
@@ -92,7 +88,6 @@ impl Custodian {
         record: Arc<CustodyRecord>,
         task: Option<Arc<TaskRecord>>,
         events: Vec<TaskEvent>,
-        rows: &RowExtensions,
     ) {
         let id = record.task;
         let mut holding = Holding { base: record.revision, working: true, fresh: true, ..Holding::default() };
@@ -105,9 +100,9 @@ impl Custodian {
         let role = Role::Holding(holding);
         // The document is needed only for other custodians.
         let task = task.filter(|_| !alone);
-        let mut kept = Kept::new(task, record, rows.get(Row::Task(id)), role);
+        let mut kept = Kept::new(task, record, role);
         if !alone {
-            kept.remember(events, rows);
+            kept.remember(events);
             self.timers.arm(Due::Answer(id), now.mono.plus_ms(self.config.answer_after_ms));
         }
         self.share(now, &kept.record, true);
@@ -226,8 +221,7 @@ impl Custodian {
     /// Advances the committed revision and emits the resulting actions.
     fn count(&mut self, now: Now, id: TaskId) {
         let me = self.me;
-        let Some(Kept { task, record, events, role: Role::Holding(holding), cancel_by, extensions, .. }) =
-            self.tasks.get_mut(&id)
+        let Some(Kept { task, record, events, role: Role::Holding(holding), cancel_by, .. }) = self.tasks.get_mut(&id)
         else {
             return;
         };
@@ -239,7 +233,7 @@ impl Custodian {
         let first = holding.counted.is_none();
         holding.counted = Some(reached);
         let floor = holding.others.values().map(|c| c.events).min().unwrap_or(record.events);
-        events.retain(|e| e.value.seq > floor);
+        events.retain(|e| e.seq > floor);
         if !holding.working {
             // A majority has stored the adoption, so this node may act as the holder.
             let Some(submitted) = task.clone() else { return };
@@ -251,20 +245,20 @@ impl Custodian {
             }
             let restored = Box::new(RestoredTask { record: Arc::unwrap_or_clone(submitted), custody, events, state });
             let adopted = Action::Adopted { task: restored, from: holding.from };
-            self.out.push_back(Output { extensions: extensions.clone(), ..adopted.into() });
-            if let Some((extensions, principal)) = cancel_by.take().map(|by| by.encode()) {
-                self.out.push_back(Output { extensions, ..Action::Cancel { task: id, principal }.into() });
+            self.out.push_back(adopted);
+            if let Some(by) = cancel_by.take() {
+                self.out.push_back(Action::Cancel { task: id, by });
             }
         } else {
             if first && holding.fresh {
                 let durability = durability_of(record.custodians.len());
-                self.out.push_back(Action::Durable { task: id, durability }.into());
+                self.out.push_back(Action::Durable { task: id, durability });
             }
-            self.out.push_back(Action::Counted { task: id, revision: reached }.into());
+            self.out.push_back(Action::Counted { task: id, revision: reached });
         }
         if holding.joint.is_some_and(|joint| joint <= reached) {
             holding.joint = None;
-            self.out.push_back(Action::Reseat { task: id, custodians: record.custodians.clone(), former: None }.into());
+            self.out.push_back(Action::Reseat { task: id, custodians: record.custodians.clone(), former: None });
         }
         if first {
             self.timers.disarm(Due::Answer(id));
@@ -348,7 +342,7 @@ impl Custodian {
             self.allowed.keys().map(|origin| (*origin, [self.excluded_by(*origin), lost.clone()].concat())).collect();
         let mut changes = Vec::new();
         for (id, kept) in &mut self.tasks {
-            let Kept { task: Some(task), record, extensions, role: Role::Holding(holding), .. } = kept else {
+            let Kept { task: Some(task), record, role: Role::Holding(holding), .. } = kept else {
                 continue;
             };
             let ready = holding.working && !holding.reseating && record.former.is_none() && record.end.is_none();
@@ -357,9 +351,8 @@ impl Custodian {
             }
             let left = record.custodians.iter().filter(|m| !lost.contains(m)).copied().collect();
             let mut avoid = excluded.get(&record.origin).unwrap_or(&lost).clone();
-            avoid.extend(older_than(&self.releases, Release::BASELINE));
-            let own_residency = extensions.get(tags::CUSTODY_RESIDENCY);
-            let residency = own_residency.as_deref().unwrap_or(&task.need.residency);
+            avoid.extend(older_than(&self.releases, task.admission.min_release));
+            let residency = task.admission.restrictions.custody_residency.as_ref().unwrap_or(&task.need.residency);
             let Some(set) = ring::complete(record.origin, left, &avoid, residency, &self.members) else {
                 continue;
             };
@@ -396,10 +389,10 @@ fn write_for(
     boot: u64,
     task: Option<&TaskRecord>,
     record: &CustodyRecord,
-    events: &VecDeque<Extended<TaskEvent>>,
+    events: &VecDeque<TaskEvent>,
     copy: &ReplicaProgress,
 ) -> Message {
     let task = task.filter(|_| !copy.has_task).cloned();
-    let events = events.iter().map(|e| &e.value).filter(|e| e.seq > copy.events).cloned().collect();
+    let events = events.iter().filter(|e| e.seq > copy.events).cloned().collect();
     Message::Write(Box::new(Write { boot, record: record.clone(), task, events }))
 }

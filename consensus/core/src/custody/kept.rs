@@ -1,9 +1,8 @@
 //! A custodian's in-memory state for each task and each peer.
 
-use super::message::{EVENTS_MAX, Message};
+use super::message::EVENTS_MAX;
 use super::record::CustodyRecord;
-use crate::extension::{Extended, Extensions, tags};
-use crate::negotiation::{Canceller, PersistId, Row, RowExtensions, TaskEvent, TaskRecord};
+use crate::negotiation::{Canceller, PersistId, TaskEvent, TaskRecord};
 use consensus_base::time::Monotonic;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,10 +15,8 @@ pub(super) struct Kept {
     pub task: Option<Arc<TaskRecord>>,
     /// The newest state, perhaps not on disk yet.
     pub record: Arc<CustodyRecord>,
-    /// The extensions of that state, including unknown ones.
-    pub extensions: Extensions,
     /// Recent events, for custodians that lack them.
-    pub events: VecDeque<Extended<TaskEvent>>,
+    pub events: VecDeque<TaskEvent>,
     /// This node's role for the task.
     pub role: Role,
     /// The custodian's latest persist for the task. Acknowledgements wait for it.
@@ -92,8 +89,6 @@ pub(super) struct Claiming {
     pub promises: BTreeSet<MemberId>,
     /// The newest state among them.
     pub newest: CustodyRecord,
-    /// The extensions of that state.
-    pub extensions: Extensions,
     /// The live holder, as reported by a custodian that refused.
     pub live_holder: Option<MemberId>,
     /// The delay before the next retransmission, in ms.
@@ -132,43 +127,14 @@ pub(super) struct Peer {
     pub followed: BTreeSet<TaskId>,
 }
 
-/// Splits the extensions of a write's events from those of its state.
-pub(super) fn take_event_rows(task: TaskId, extensions: &mut Extensions) -> RowExtensions {
-    let mut rows = RowExtensions::default();
-    let events = extensions.take(tags::EVENTS).into_iter().flatten();
-    for (seq, extensions) in events.filter(|(_, extensions)| extensions.is_bounded() && extensions.is_understood()) {
-        rows.insert(Row::Event(task, seq), extensions);
-    }
-    rows
-}
-
 impl Kept {
-    pub fn new(task: Option<Arc<TaskRecord>>, record: Arc<CustodyRecord>, extensions: Extensions, role: Role) -> Self {
-        Self { task, record, extensions, events: VecDeque::new(), role, persist: None, due: None, cancel_by: None }
-    }
-
-    /// The extensions of an outgoing message that carries this task's state.
-    pub fn extensions_for(&self, message: &Message) -> Extensions {
-        let mut extensions = self.extensions.clone();
-        if let Message::Write(write) = message
-            && let Some(first) = write.events.first()
-        {
-            let tagged =
-                self.events.iter().filter(|event| event.value.seq >= first.seq && !event.extensions.is_empty());
-            let events: BTreeMap<_, _> = tagged.map(|event| (event.value.seq, event.extensions.clone())).collect();
-            if !events.is_empty() {
-                extensions.set(tags::EVENTS, &events);
-            }
-        }
-        extensions
+    pub fn new(task: Option<Arc<TaskRecord>>, record: Arc<CustodyRecord>, role: Role) -> Self {
+        Self { task, record, events: VecDeque::new(), role, persist: None, due: None, cancel_by: None }
     }
 
     /// Buffers events, keeping the newest `EVENTS_MAX`.
-    pub fn remember(&mut self, events: Vec<TaskEvent>, rows: &RowExtensions) {
-        for event in events {
-            let extensions = rows.get(Row::Event(event.task, event.seq));
-            self.events.push_back(Extended::new(event, extensions));
-        }
+    pub fn remember(&mut self, events: Vec<TaskEvent>) {
+        self.events.extend(events);
         while self.events.len() > EVENTS_MAX {
             self.events.pop_front();
         }

@@ -4,7 +4,8 @@
 //! reordered.
 
 use super::record::CustodyRecord;
-use crate::negotiation::{CURRENCY_BYTES_MAX, DOCUMENT_BYTES_MAX, TaskEvent, TaskRecord};
+use crate::json;
+use crate::negotiation::{CURRENCY_BYTES_MAX, Canceller, DOCUMENT_BYTES_MAX, TaskEvent, TaskRecord};
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -17,6 +18,10 @@ const JOINT_CUSTODIANS_MAX: usize = 7;
 const NAME_BYTES_MAX: usize = 1024;
 /// Maximum number of allowed custodians of one origin.
 const ALLOWED_MAX: usize = 1024;
+/// Maximum size of a task's facts, in bytes of JSON. Eight runs with the largest charging terms take half of it.
+const FACTS_BYTES_MAX: usize = 224 << 10;
+/// Maximum size of a task's admission record, in bytes of JSON.
+const ADMISSION_BYTES_MAX: usize = 64 << 10;
 
 /// A custody message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,7 +116,7 @@ pub enum Message {
         /// The task.
         task: TaskId,
         /// The requester.
-        principal: String,
+        by: Canceller,
     },
     /// The only members that may be custodians of an origin's tasks.
     Allowed {
@@ -184,13 +189,15 @@ pub(crate) fn is_bounded(record: &CustodyRecord) -> bool {
                 && b.target.pool.len() <= NAME_BYTES_MAX
                 && b.target.class.len() <= NAME_BYTES_MAX
         })
-        && record.cancel.as_ref().is_none_or(|c| c.principal.len() <= NAME_BYTES_MAX)
+        && record.cancel.as_ref().is_none_or(|c| c.by.principal.len() <= NAME_BYTES_MAX)
+        && json::fits(&record.facts, FACTS_BYTES_MAX)
         && outcome.is_none_or(crate::negotiation::RunOutcome::is_bounded)
 }
 
 pub(crate) fn is_task_bounded(task: &TaskRecord) -> bool {
     task.document.len() <= DOCUMENT_BYTES_MAX
         && task.need.is_bounded()
+        && json::fits(&task.admission, ADMISSION_BYTES_MAX)
         && task.principal.len() <= NAME_BYTES_MAX
         && task.idempotency_key.as_ref().is_none_or(|key| key.len() <= NAME_BYTES_MAX)
 }
@@ -267,7 +274,7 @@ impl Message {
             Self::Refused { promised, .. } => is_epoch_bounded(*promised),
             Self::Unsettled { fence, .. } => is_fence_bounded(*fence),
             Self::Told { record } => is_bounded(record),
-            Self::Cancel { principal, .. } => principal.len() <= NAME_BYTES_MAX,
+            Self::Cancel { by, .. } => by.principal.len() <= NAME_BYTES_MAX,
             Self::Allowed { members, .. } => members.len() <= ALLOWED_MAX,
             _ => true,
         }

@@ -94,7 +94,7 @@ pub use config::CustodyConfig;
 pub use cpi::task::Durability;
 pub use custodian::{Custodian, CustodyStats};
 pub use error::{BindError, CancelError, EndError, PromiseError};
-pub use frame::{FRAME_BYTES_MAX, OpenFrameError, open_extended_frame, open_frame, seal_extended_frames, seal_frames};
+pub use frame::{FRAME_BYTES_MAX, OpenFrameError, open_frame, seal_frames};
 pub use message::{Claim, Message, Write};
 pub(crate) use message::{is_bounded, is_task_bounded};
 pub use quorum::{Quorum, durability_of};

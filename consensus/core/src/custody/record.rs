@@ -3,7 +3,9 @@
 
 use super::error::{BindError, CancelError, EndError, PromiseError};
 use super::quorum::Quorum;
+use crate::json::is_default;
 use crate::negotiation::{Actor, EventKind, Record, RunOutcome, Target, TaskEvent, TaskState};
+use crate::negotiation::{Canceller, EventFacts, TaskFacts};
 use consensus_base::time::Timestamp;
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::Reason;
@@ -21,6 +23,7 @@ pub struct CustodyRecord {
     /// Chosen at submission: the origin and two successors on the ring, or only the origin for `durability: local`.
     pub custodians: Vec<MemberId>,
     /// The previous custodians, during a change. A step then needs a majority of both sets.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub former: Option<Vec<MemberId>>,
     /// The highest epoch that this custodian promised; lower ones are refused. Not part of the replicated state.
     pub promised: Epoch,
@@ -37,13 +40,20 @@ pub struct CustodyRecord {
     /// Number of runs bound so far, including the current one.
     pub runs: u32,
     /// The currently bound provider, if any.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub binding: Option<Arc<Binding>>,
     /// Set once cancellation is requested.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub cancel: Option<CancelMark>,
     /// Set once, at the end. It takes effect when a majority has stored it.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub end: Option<Arc<EndMark>>,
     /// Set once the end is committed. The record is then final and promises no more epochs.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub closed: bool,
+    /// What its holder has learned or decided since the submission.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub facts: Arc<TaskFacts>,
 }
 
 /// A provider bound to a task under a fence.
@@ -69,7 +79,7 @@ pub struct Binding {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelMark {
     /// The requester.
-    pub principal: String,
+    pub by: Canceller,
     /// When it was requested; for display only.
     pub at: Timestamp,
 }
@@ -109,7 +119,13 @@ impl CustodyRecord {
             cancel: None,
             end: None,
             closed: false,
+            facts: Arc::default(),
         }
+    }
+
+    /// The facts for a change. They are copied first if an earlier state shares them.
+    pub fn facts_mut(&mut self) -> &mut TaskFacts {
+        Arc::make_mut(&mut self.facts)
     }
 
     /// The key that orders states: epoch first, then revision.
@@ -139,7 +155,8 @@ impl CustodyRecord {
         Quorum::joint(&self.custodians, self.former.as_deref().unwrap_or_default())
     }
 
-    /// Whether the records differ in custodians, epoch, binding, cancellation or end. Revision and history are ignored.
+    /// Whether the records differ in custodians, epoch, binding, cancellation, end or facts. Revision and history are
+    /// ignored.
     pub fn differs(&self, other: &Self) -> bool {
         self.custodians != other.custodians
             || self.former != other.former
@@ -148,6 +165,7 @@ impl CustodyRecord {
             || self.cancel != other.cancel
             || self.end != other.end
             || self.closed != other.closed
+            || self.facts != other.facts
     }
 
     /// The records to persist for a state received without its history. For a closed task this recreates the final
@@ -167,6 +185,7 @@ impl CustodyRecord {
             member: binding.map(|binding| binding.provider),
             target: binding.map(|binding| binding.target.clone()),
             detail: "recovered from another custodian; earlier events may be missing".to_owned(),
+            facts: EventFacts::default(),
         };
         vec![Record::Event(Box::new(line)), Record::Custody(self)]
     }
@@ -174,7 +193,7 @@ impl CustodyRecord {
     /// The record that remains after a task is deleted: its custodians, its version and how it ended.
     pub fn tombstone(&self) -> Self {
         let end = self.end.as_ref().map(|end| Arc::new(EndMark { outcome: None, reason: end.reason.clone(), ..**end }));
-        Self { binding: None, cancel: None, end, ..self.clone() }
+        Self { binding: None, cancel: None, end, facts: Arc::default(), ..self.clone() }
     }
 
     /// Promises `epoch`; lower epochs are refused afterwards.

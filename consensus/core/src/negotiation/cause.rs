@@ -1,8 +1,6 @@
-//! Why a run ended, an ask was declined or a task was cancelled, where the released messages have only text.
+//! Why a run ended, an ask was declined or a task was cancelled.
 
-use crate::extension::{Extensions, tags};
-use crate::legacy;
-use cpi::ids::{Fence, MemberId};
+use cpi::ids::MemberId;
 use cpi::reason::Reason;
 use serde::{Deserialize, Serialize};
 
@@ -42,34 +40,17 @@ pub enum Cause {
     Freeze,
     /// The pool's platform, or its administrator, ended the job.
     PlatformEviction,
-    /// The provider's operator evicted the run because its guest is banned. Earlier releases read it as an eviction.
+    /// The provider's operator evicted the run because its guest is banned.
     Ban,
 }
 
 impl Cause {
-    /// The cause of a message or lease with these extensions and this reason.
-    pub(super) fn of(extensions: &Extensions, reason: Option<&Reason>) -> Self {
-        reason.map_or(Self::Other, |reason| extensions.get(tags::CAUSE).unwrap_or_else(|| legacy::cause_of(reason)))
-    }
-
-    /// Why the run of a lease with these extensions ended.
-    pub fn of_lease(lease: &Extensions) -> Self {
-        lease.get(tags::CAUSE).unwrap_or_default()
-    }
-
-    /// Why the run `fence` ended, if it is the last ended run of a task with these extensions.
-    pub fn of_ended_run(task: &Extensions, fence: Fence) -> Self {
-        match task.get(tags::ENDED_CAUSE) {
-            Some((ended, cause)) if ended == fence => cause,
-            _ if super::SpotHistory::of(task).last_preempted == Some(fence) => Self::Preemption,
-            _ => Self::Other,
-        }
-    }
-
-    /// Records in a task's extensions that this cause ended the run `fence`.
-    pub fn record_end(self, task: &mut Extensions, fence: Fence) {
-        if self != Self::Other {
-            task.set(tags::ENDED_CAUSE, &(fence, self));
+    /// The cause of a run's end: this one if the provider has recorded it, or else the one that the executor's `reason` marks.
+    pub(super) fn or_marked_by(self, reason: Option<&Reason>) -> Self {
+        match reason {
+            None => Self::Other,
+            Some(reason) if self == Self::Other => super::wording::cause_of(reason),
+            Some(_) => self,
         }
     }
 
@@ -81,24 +62,10 @@ impl Cause {
 
 /// Who requested a cancellation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Canceller {
+pub struct Canceller {
     /// A user, or the title of a budget.
     pub principal: String,
     /// The region at which it acted.
     pub member: Option<MemberId>,
     pub is_budget: bool,
-}
-
-impl Canceller {
-    /// The canceller of a message or task with these extensions and this released `principal`.
-    pub fn of(extensions: &Extensions, principal: &str) -> Self {
-        // The limit on peer input is checked for `principal` only.
-        let typed = extensions.get(tags::CANCELLER).filter(|by| by.principal.len() <= principal.len());
-        typed.unwrap_or_else(|| legacy::canceller_of(principal))
-    }
-
-    /// The inverse of [`Self::of`].
-    pub fn encode(&self) -> (Extensions, String) {
-        (Extensions::of(tags::CANCELLER, self), legacy::principal_of(self))
-    }
 }

@@ -8,8 +8,8 @@
 
 use super::amount::elapsed_in_words;
 use super::cost::{RunTime, amount_in_words, price_of};
+use super::facts::TaskFacts;
 use crate::admission::{Admission, Quote, TaskKind};
-use crate::extension::{Extensions, tags};
 use cpi::ids::{Fence, TaskId};
 use cpi::task::Budget;
 use serde::{Deserialize, Serialize};
@@ -106,13 +106,13 @@ pub enum Verdict {
 }
 
 impl Ceiling {
-    /// That of a task with these extensions. `None` if it has no quote.
-    pub fn of(task: TaskId, admission: &Admission, extensions: &Extensions) -> Option<Self> {
+    /// That of a task with these facts. `None` if it has no quote.
+    pub fn of(task: TaskId, admission: &Admission, facts: &TaskFacts) -> Option<Self> {
         let quote = admission.quote.as_ref()?;
         let named = if let TaskKind::Element { array, .. } = admission.kind { array } else { task };
 
         let admitted = || Self { quote: quote.clone(), named, shortfall: None, spending: TaskSpending::default() };
-        Some(extensions.get(tags::CEILING).unwrap_or_else(admitted))
+        Some(facts.ceiling.clone().unwrap_or_else(admitted))
     }
 
     /// Whether the task's own `budget` is no higher, so that it alone decides which runs start and stop.

@@ -5,7 +5,6 @@
 
 use super::outcome::RunOutcome;
 use crate::custody::Binding;
-use crate::extension::{Extensions, tags};
 use consensus_base::time::Timestamp;
 use cpi::reason::Fault;
 use cpi::resource::GIB;
@@ -29,7 +28,7 @@ pub struct ChargingTerms {
     egress_bytes_max: u64,
     #[serde(default)]
     has_declared_chips: bool,
-    /// Whether checkpoints count as egress. The encoding is frozen, so this has a tag of its own.
+    /// Whether checkpoints count as egress. Billing's rows have no place for it, so only [`whole`] encodes it.
     #[serde(skip)]
     pub(super) charges_checkpoints: bool,
 }
@@ -72,21 +71,15 @@ impl ChargingTerms {
         true
     }
 
-    /// The terms on an offer, an acceptance or a lease. Without them, an interrupted run is free.
-    pub fn of(extensions: &Extensions) -> Option<Self> {
-        let mut terms = extensions.get(tags::CHARGING)?;
-        terms.charges_checkpoints = extensions.get(tags::CHECKPOINT_EGRESS) == Some(true);
-        (terms.periods.len() <= PERIODS_MAX && terms.rates.len() <= RATES_MAX).then_some(terms)
+    /// Whether the terms are within the limits for peer input.
+    pub(super) fn is_bounded(&self) -> bool {
+        self.periods.len() <= PERIODS_MAX && self.rates.len() <= RATES_MAX
     }
 
-    /// The extensions of a message or lease with these terms, if any.
-    pub fn tag(terms: Option<&Self>) -> Extensions {
-        let Some(terms) = terms else { return Extensions::default() };
-        let mut extensions = Extensions::of(tags::CHARGING, terms);
-        if terms.charges_checkpoints {
-            extensions.set(tags::CHECKPOINT_EGRESS, &true);
-        }
-        extensions
+    /// Makes the price of egress also apply to checkpoints.
+    #[must_use]
+    pub fn with_checkpoint_egress(self, charges_checkpoints: bool) -> Self {
+        Self { charges_checkpoints, ..self }
     }
 
     /// The time of the offer, by the provider's clock.
@@ -124,6 +117,30 @@ impl ChargingTerms {
     pub fn egress_micro(&self, bytes: u64) -> u64 {
         let product = u128::from(bytes) * u128::from(self.egress_gib_micro);
         u64::try_from(product.div_ceil(GIB.into())).unwrap_or(u64::MAX)
+    }
+}
+
+/// Encodes the terms of an offer, an acceptance or a lease together with `charges_checkpoints`.
+pub(super) mod whole {
+    use super::ChargingTerms;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    #[derive(Serialize, Deserialize)]
+    struct Whole<Terms> {
+        terms: Terms,
+        charges_checkpoints: bool,
+    }
+
+    pub fn serialize<S: Serializer>(terms: &Option<ChargingTerms>, serializer: S) -> Result<S::Ok, S::Error> {
+        terms
+            .as_ref()
+            .map(|terms| Whole { terms, charges_checkpoints: terms.charges_checkpoints })
+            .serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ChargingTerms>, D::Error> {
+        let whole = Option::<Whole<ChargingTerms>>::deserialize(deserializer)?;
+        Ok(whole.map(|whole| whole.terms.with_checkpoint_egress(whole.charges_checkpoints)))
     }
 }
 
@@ -192,11 +209,6 @@ impl ChargedRun {
         Self { binding, terms, checkpoint: None, end: None }
     }
 
-    /// The latest runs of the task with these extensions, oldest first.
-    pub fn all(task: &Extensions) -> Vec<Self> {
-        task.get(tags::CHARGED_RUNS).unwrap_or_default()
-    }
-
     /// Records a stored checkpoint, unless a later one is known.
     pub fn note_checkpoint(&mut self, checkpoint: CheckpointMark) {
         if checkpoint.follows(self.checkpoint) {
@@ -227,6 +239,10 @@ mod tests {
         let pushed = (0..).take_while(|n| terms.push_period(12 * 3_600_000, u64::MAX - n % 64)).count();
         assert_eq!(pushed, PERIODS_MAX);
         assert!(consensus_base::codec::encode(1, &terms).unwrap().len() < 5_300);
-        assert_eq!(ChargingTerms::of(&ChargingTerms::tag(Some(&terms))), Some(terms));
+
+        let facts = crate::negotiation::LeaseFacts { charging: Some(terms), ..Default::default() };
+        let json = serde_json::to_vec(&facts).unwrap();
+        assert!(json.len() < 13_000);
+        assert_eq!(serde_json::from_slice(&json).ok(), Some(facts));
     }
 }

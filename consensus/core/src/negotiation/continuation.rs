@@ -2,15 +2,15 @@
 //!
 //! ```text
 //! origin                                   provider
-//!                                   <-     Ended + KEPT_SERVERS    the gang's servers stay reserved
-//!   notice KEEP_SERVERS             ->     repeated while the task waits; a restarted provider reserves them again
+//!                                   <-     Ended {kept servers}    the gang's servers stay reserved
+//!   notice KeepServers              ->     repeated while the task waits; a restarted provider reserves them again
 //!   Ask                             ->     served ahead of the queue
-//!   notice RELEASE_SERVERS          ->     the task is bound, or will not run again
+//!   notice ReleaseServers           ->     the task is bound, or will not run again
 //! ```
 
 use super::message::Attempt;
 use super::target::Target;
-use crate::extension::{Extensions, tags};
+use crate::json::is_default;
 use consensus_base::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::resource::Quantity;
@@ -32,7 +32,7 @@ pub(super) fn has_default_retry(retry: &Retry) -> bool {
 
 /// The servers that a provider keeps for the next run of a gang.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeptServers {
+pub struct KeptServers {
     /// The run that had them.
     pub run: Attempt,
     pub target: Target,
@@ -56,7 +56,7 @@ impl KeptServers {
 
 /// A gang between two runs, as its provider stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct WaitingGang {
+pub struct WaitingGang {
     pub origin: MemberId,
     pub kept: KeptServers,
     /// When the wait began. `kept.for_ms` counts from then.
@@ -71,27 +71,30 @@ impl WaitingGang {
 
 /// What a task's earlier runs mean for its next one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RunHistory {
+#[serde(default)]
+pub struct RunHistory {
     /// The provider of the latest run that ended early.
+    #[serde(skip_serializing_if = "is_default")]
     pub provider: Option<MemberId>,
     /// Whether any run has started its program.
+    #[serde(skip_serializing_if = "is_default")]
     pub has_started: bool,
     /// The latest run that saved a new checkpoint.
+    #[serde(skip_serializing_if = "is_default")]
     pub saved_by: Option<Fence>,
     /// Interruptions in a row, with no healthy run between them.
+    #[serde(skip_serializing_if = "is_default")]
     pub setbacks: u32,
     /// Runs in a row that stalled or reached a pool's time limit, and saved no new checkpoint.
+    #[serde(skip_serializing_if = "is_default")]
     pub unsaved_runs: u32,
     /// Runs that used neither an attempt nor an interruption.
+    #[serde(skip_serializing_if = "is_default")]
     pub free_runs: u32,
     /// The part of `max_runtime` that has been used by runs which ended at a pool's time limit.
+    #[serde(skip_serializing_if = "is_default")]
     pub used_ms: u64,
     /// The servers that a provider keeps, and when it reported that.
+    #[serde(skip_serializing_if = "is_default")]
     pub kept: Option<(MemberId, Timestamp, KeptServers)>,
-}
-
-impl RunHistory {
-    pub fn of(extensions: &Extensions) -> Self {
-        extensions.get(tags::RUN_HISTORY).unwrap_or_default()
-    }
 }

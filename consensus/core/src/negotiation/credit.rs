@@ -1,6 +1,7 @@
 //! Credit scores in placement. The node computes the scores and passes them in; they are not persisted here.
 
 use cpi::ids::MemberId;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The score of a member or partner about which nothing is known.
@@ -36,7 +37,7 @@ impl Default for CreditPolicy {
 }
 
 /// The part of a region's credit score in its ranking.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreditTerm {
     /// The region's credit score, 0 (worst) to 1,000 (best).
     pub score: u16,

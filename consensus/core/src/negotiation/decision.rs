@@ -4,6 +4,7 @@ use super::counter::Line;
 use super::credit::CreditTerm;
 use super::external::External;
 use super::target::Target;
+use crate::json::is_default;
 use consensus_base::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::Reason;
@@ -13,34 +14,47 @@ use smol_str::SmolStr;
 
 /// The terms of a score, each 0 (best) to 1,000 (worst).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(from = "[u32; 10]", into = "[u32; 10]")]
+#[serde(default)]
 pub struct Terms {
     /// Price relative to the cheapest candidate in the same currency; 500 if no other uses that currency.
+    #[serde(skip_serializing_if = "is_default")]
     pub price: u32,
     /// The region's utilisation and queue length, or a manual pool's lead time. Above 1,000 if the task does not prefer
     /// that pool, which then ranks after all that can start now.
+    #[serde(skip_serializing_if = "is_default")]
     pub start: u32,
     /// Time to transfer the inputs.
+    #[serde(skip_serializing_if = "is_default")]
     pub data: u32,
     /// Round-trip time.
+    #[serde(skip_serializing_if = "is_default")]
     pub latency: u32,
     /// Carbon intensity of the site.
+    #[serde(skip_serializing_if = "is_default")]
     pub carbon: u32,
     /// Commitments that the region failed to honour.
+    #[serde(skip_serializing_if = "is_default")]
     pub keep: u32,
     /// Added fragmentation; 500 for none, less if the task uses capacity that others could not.
+    #[serde(skip_serializing_if = "is_default")]
     pub fragmentation: u32,
     /// Affinity and spread preferences.
+    #[serde(skip_serializing_if = "is_default")]
     pub affinity: u32,
     /// How long this origin's recent tasks waited there.
+    #[serde(skip_serializing_if = "is_default")]
     pub waiting: u32,
     /// The share of their time limit that this origin's runs used there.
+    #[serde(skip_serializing_if = "is_default")]
     pub running: u32,
     /// How often this origin's runs failed there.
+    #[serde(skip_serializing_if = "is_default")]
     pub failure: u32,
     /// The external scorer's term for this task.
+    #[serde(skip_serializing_if = "is_default")]
     pub external: External,
     /// The region's credit score. `None` for the origin itself, and while the node has no scores.
+    #[serde(skip_serializing_if = "is_default")]
     pub credit: Option<CreditTerm>,
 }
 

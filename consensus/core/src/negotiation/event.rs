@@ -1,6 +1,8 @@
 //! A task's user-visible history: every state change, with its actor and reason.
 
+use super::facts::EventFacts;
 use super::target::Target;
+use crate::json::is_default;
 use consensus_base::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::Reason;
@@ -121,15 +123,23 @@ pub struct TaskEvent {
     /// The task's state after the event.
     pub state: TaskState,
     /// The cause, if there is one.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub reason: Option<Reason>,
     /// Under which fence.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub fence: Option<Fence>,
     /// Which region it is about. If the actor is a principal, the region at which it acted.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub member: Option<MemberId>,
     /// The placement within the region.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub target: Option<Target>,
     /// Human-readable detail, at most `DETAIL_CHARS_MAX` characters.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub detail: String,
+    /// What it says beyond its kind and its text.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub facts: EventFacts,
 }
 
 impl TaskEvent {

@@ -65,7 +65,7 @@ impl Scores {
 }
 
 /// The external scorer's part in a region's score.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum External {
     /// The scorer was not called.
     #[default]

@@ -3,55 +3,13 @@
 //! Ranking leaves out the pools that support none. The provider then checks the exact set.
 
 use super::document::read_document;
-use super::message::{Ask, AskMode, Award, Message};
+use super::message::{Ask, AskMode, Message};
 use super::need::{Need, VARIANTS_MAX};
-use crate::admission::{RunProfile, TaskNeeds};
-use crate::extension::{Extended, Extensions, tags};
+use super::queueing::QueueTerms;
+use crate::admission::{Guest, Release, ReplicaGroup, RunProfile};
+use crate::json::is_default;
 use cpi::task::job::JobFeatures;
 use serde::{Deserialize, Serialize};
-
-/// Adds the tags that keep a task with these `needs` from custodians that cannot read its document.
-pub(super) fn tag_task(needs: &TaskNeeds, mut extensions: Extensions) -> Extensions {
-    if needs.is_flexible {
-        extensions.set(tags::FLEXIBILITY_FIELDS, &true);
-    }
-    if let Some(name) = &needs.booking {
-        extensions.set(tags::BOOKING_NAME, name);
-    }
-
-    let features = needs.features;
-    if features.contains(JobFeatures::ARGS) || features.contains(JobFeatures::ROOT) {
-        extensions.set(tags::IMAGE_FIELDS, &true);
-    }
-    if [JobFeatures::LASTING_VOLUMES, JobFeatures::HUGGING_FACE, JobFeatures::MODELSCOPE]
-        .iter()
-        .any(|it| features.contains(*it))
-    {
-        extensions.set(tags::VOLUME_FIELDS, &true);
-    }
-    if features.contains(JobFeatures::OWN_SHARDS) {
-        extensions.set(tags::SHARD_FIELDS, &true);
-    }
-    if features.contains(JobFeatures::SHARED_FOLDER) {
-        extensions.set(tags::SHARED_FOLDER_FIELDS, &true);
-    }
-    if features.contains(JobFeatures::CHECKPOINT_PATHS) {
-        extensions.set(tags::CHECKPOINT_PATH_FIELDS, &true);
-    }
-    if features.contains(JobFeatures::STALL_TIMEOUT) {
-        extensions.set(tags::STALL_FIELDS, &true);
-    }
-    if features.contains(JobFeatures::ENVIRONMENTS) {
-        extensions.set(tags::ENVIRONMENT_FIELDS, &true);
-    }
-    if features.contains(JobFeatures::COPIES) {
-        extensions.set(tags::COPY_FIELDS, &true);
-    }
-    if features.contains(JobFeatures::DATASETS) {
-        extensions.set(tags::DATASET_FIELDS, &true);
-    }
-    extensions
-}
 
 /// The variants of a task that have no command, and so start their image's entry point. One bit for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,48 +40,65 @@ impl EntryPoints {
 
 /// What a task's document needs from a pool, for a region that does not get the document.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JobNeeds {
+pub struct JobNeeds {
     /// The set of [`JobFeatures`].
     pub features: u32,
-    /// The set of [`EntryPoints`].
+    /// The variants that start their image's entry point, one bit for each.
     pub entry_points: u32,
+}
+
+/// What an ask says about its task beyond the need. The fields from `needs` on stand in for the document, and are set
+/// only if the ask has none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AskDetails {
+    /// The oldest release that may run the task.
+    pub min_release: Release,
+    /// The facts by which the provider orders the task among those that wait.
+    #[serde(skip_serializing_if = "is_default")]
+    pub queue: Option<QueueTerms>,
+    /// With a document, what the provider may know of the task's admission record.
+    #[serde(skip_serializing_if = "is_default")]
+    pub profile: Option<RunProfile>,
+    /// What the document needs from a pool.
+    #[serde(skip_serializing_if = "is_default")]
+    pub needs: JobNeeds,
+    /// The hashed name of the worker that has the task's volumes, or to which it is confined.
+    #[serde(skip_serializing_if = "is_default")]
+    pub host: Option<u64>,
+    /// The unique ids of the only chips that the task may get, unless empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub chips: Vec<String>,
+    /// The service and version of which the task is a replica.
+    #[serde(skip_serializing_if = "is_default")]
+    pub group: Option<ReplicaGroup>,
+    /// Whose task it is.
+    #[serde(skip_serializing_if = "is_default")]
+    pub guest: Option<Guest>,
 }
 
 /// The message of `ask`. Only a region that may commit gets the document and the profile. The others get the facts
 /// that decide their offer.
-pub(super) fn ask_message(mut ask: Ask, profile: &RunProfile) -> Extended<Message> {
-    let mut extensions = Extensions::default();
+pub(super) fn ask_message(
+    mut ask: Ask,
+    profile: &RunProfile,
+    min_release: Release,
+    queue: Option<QueueTerms>,
+) -> Message {
+    ask.details = AskDetails { min_release, queue, ..AskDetails::default() };
 
     if ask.mode == AskMode::CommitIf {
-        extensions.set(tags::RUN_PROFILE, profile);
+        ask.details.profile = Some(profile.clone());
     } else if let Some(document) = ask.document.take() {
-        if let Some(host) = &profile.needs.host {
-            extensions.set(tags::VOLUME_HOST, host);
-        }
-        if let Some(chips) = &profile.needs.confined_chips {
-            extensions.set(tags::CONFINED_CHIPS, chips);
-        }
-        if let Some(guest) = &profile.guest {
-            extensions.set(tags::GUEST, guest);
-        }
-        if let Some(group) = profile.kind.replica_group() {
-            extensions.set(tags::REPLICA_GROUP, &group);
-        }
-
-        let entry_points = EntryPoints::of(&ask.need, &document).0;
         // A provider checks the version of its driver when it commits.
         let features = profile.needs.features.without(JobFeatures::CUDA_VERSIONS);
-        let needs = JobNeeds { features: features.0, entry_points };
-        if needs != JobNeeds::default() {
-            extensions.set(tags::JOB_NEEDS, &needs);
-        }
+        ask.details.needs = JobNeeds { features: features.0, entry_points: EntryPoints::of(&ask.need, &document).0 };
+        ask.details.host = profile.needs.host;
+        ask.details.chips = profile.needs.confined_chips.clone().unwrap_or_default();
+        ask.details.group = profile.kind.replica_group();
+        ask.details.guest = profile.guest;
     }
-
-    Extended::new(Message::Ask(Box::new(ask)), extensions)
-}
-
-pub(super) fn award_message(award: Award, profile: &RunProfile) -> Extended<Message> {
-    Extended::new(Message::Award(Box::new(award)), Extensions::of(tags::RUN_PROFILE, profile))
+    Message::Ask(Box::new(ask))
 }
 
 /// The detail of a refusal by the pool at `place`.

@@ -3,7 +3,7 @@
 
 use super::message::Attempt;
 use super::negotiator::Negotiator;
-use crate::extension::{Extensions, tags};
+use super::notice::Notice;
 use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use std::collections::BTreeMap;
@@ -52,18 +52,9 @@ impl Negotiator {
     /// longer does. The warning may be lost, and a repeated one is shown once.
     pub fn warn_of_funds(&mut self, now: Now, run: Attempt, warning: Option<String>) {
         match self.provider.holder_of(&run).filter(|holder| *holder != self.me()) {
-            Some(holder) => self.out.notify(holder, tags::FUNDS_WARNING, &(run, warning)),
+            Some(holder) => self.out.notify(holder, Notice::Funds { run, warning }),
             None => self.origin.warn_of_funds(now, None, run, warning, &mut self.out),
         }
         self.settle(now);
-    }
-
-    pub(super) fn handle_funds_notice(&mut self, now: Now, from: MemberId, notice: &Extensions) {
-        if let Some((run, warning)) = notice.get(tags::FUNDS_WARNING) {
-            self.origin.warn_of_funds(now, Some(from), run, warning, &mut self.out);
-        }
-        if let Some((task, change)) = notice.get(tags::CEILING_CHANGE) {
-            self.origin.change_ceiling(now, from, task, change, &mut self.out);
-        }
     }
 }

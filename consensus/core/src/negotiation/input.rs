@@ -10,9 +10,11 @@ use super::origin::spending::Allowance;
 use super::outcome::RunOutcome;
 use super::provider::{OwnPool, PriceSchedule, Restrictions, Signal};
 use super::quota::Quota;
+use crate::admission::{Admission, Evidence, Guest};
 use bytes::Bytes;
 use cpi::dictionary::Dictionary;
 use cpi::identifier::Cpi;
+use cpi::ids::ContentDigest;
 use cpi::ids::{MemberId, PlanId, StableKey, TaskId};
 use cpi::reason::Reason;
 use cpi::resource::{Quantity, RegionPlace};
@@ -43,6 +45,25 @@ pub struct Submission {
     pub plan: Option<PlanId>,
     /// External scores of the regions. If `plan` is set, the plan's scores apply instead.
     pub scores: Scores,
+    /// What admission decided. Simulations and tests leave it out, and it is then inferred from the document.
+    pub admission: Option<Box<Admission>>,
+    /// The [`submission_proof`](super::recovery::submission_proof), which the driver adds.
+    pub proof: Option<ContentDigest>,
+}
+
+impl Submission {
+    /// The record that the document implies.
+    pub fn inferred_admission(&self) -> Admission {
+        let evidence = Evidence {
+            principal: &self.principal,
+            idempotency_key: self.idempotency_key.as_deref(),
+            document: &self.document,
+            need: &self.need,
+            is_pinned: self.scores.pin().is_some(),
+            profile: None,
+        };
+        evidence.admission()
+    }
 }
 
 /// A request to collect offers without submitting a task.
@@ -246,6 +267,6 @@ pub enum Input {
     PriceSchedule(String, Option<Arc<dyn PriceSchedule>>),
     /// Replaces or removes the restriction that a project's hard budgets put on placement.
     Allowance(String, Option<Allowance>),
-    /// Like `Plan`, within the allowance of a project.
-    ProjectPlan(String, Box<PlanRequest>),
+    /// Like `Plan`, within the allowance of a project, and among the regions that have not banned the guest.
+    ProjectPlan(String, Option<Guest>, Box<PlanRequest>),
 }

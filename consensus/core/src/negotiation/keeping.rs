@@ -2,15 +2,12 @@
 //! them.
 
 use super::action::{Action, PersistId};
-use super::cause::Canceller;
 use super::input::Input;
 use super::message::{Attempt, Message};
 use super::negotiator::Negotiator;
 use super::outbox::Step;
-use super::rows::{Batch, Output};
 use crate::custody;
 use crate::custody::Custodian;
-use crate::extension::Extensions;
 use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use std::collections::VecDeque;
@@ -51,33 +48,29 @@ impl CustodyBridge {
 
     fn stepped(&mut self, now: Now, step: Step) {
         self.steps.push_back((step.persist, step.record.task, step.record.revision));
-        let Step { record, task, events, rows, .. } = step;
-        self.custodian.step(now, record, task, events, &rows);
+        let Step { record, task, events, .. } = step;
+        self.custodian.step(now, record, task, events);
     }
 }
 
 impl Negotiator {
     /// Forwards an input that is meant for the custodian.
-    pub(super) fn forward_to_custodian(&mut self, now: Now, input: Input, extensions: Extensions) {
+    pub(super) fn forward_to_custodian(&mut self, now: Now, input: Input) {
         let keeping = &mut self.keeping;
         match input {
-            Input::Custody { from, message } => self.custody_message(now, from, *message, extensions),
-            Input::Loaded { task, found } => {
-                keeping.custodian.handle_extended(now, custody::Input::Loaded { task, found }, extensions)
-            }
+            Input::Custody { from, message } => self.custody_message(now, from, *message),
+            Input::Loaded { task, found } => keeping.custodian.handle(now, custody::Input::Loaded { task, found }),
             _ => {}
         }
     }
 
     /// Routes `Unsettled` to the origin if this node holds the task, and everything else to the custodian.
-    fn custody_message(&mut self, now: Now, from: MemberId, message: custody::Message, extensions: Extensions) {
+    fn custody_message(&mut self, now: Now, from: MemberId, message: custody::Message) {
         match message {
             custody::Message::Unsettled { task, fence } if self.origin.has(task) => {
                 self.origin.unsettled(from, Attempt { task, fence }, &mut self.out);
             }
-            message => {
-                self.keeping.custodian.handle_extended(now, custody::Input::Message { from, message }, extensions)
-            }
+            message => self.keeping.custodian.handle(now, custody::Input::Message { from, message }),
         }
     }
 
@@ -93,21 +86,20 @@ impl Negotiator {
     #[inline(never)]
     fn exchange_with_custodian(&mut self, now: Now) {
         while let Some(message) = self.out.pop_own() {
-            self.custody_message(now, self.me(), message, Extensions::default());
+            self.custody_message(now, self.me(), message);
         }
         while let Some(step) = self.out.pop_step() {
             self.keeping.stepped(now, step);
         }
-        let Some(Output { action, extensions, rows }) = self.keeping.custodian.poll_output() else { return };
+        let Some(action) = self.keeping.custodian.poll_action() else { return };
         match action {
             custody::Action::Persist { id, records } => {
-                let persist = self.out.keep(Batch { records, rows });
+                let persist = self.out.keep(records);
                 self.keeping.persists.push_back((persist, id));
             }
             custody::Action::Send { to, message, after } => {
                 let after = after.and_then(|own| self.keeping.waits_for(own));
-                self.out
-                    .push(Output { extensions, ..Action::Custody { to, message: Box::new(message), after }.into() });
+                self.out.push(Action::Custody { to, message: Box::new(message), after });
             }
             custody::Action::Load { task } => self.out.push(Action::Load { task }),
             custody::Action::Durable { task, durability } => {
@@ -116,7 +108,7 @@ impl Negotiator {
             custody::Action::Counted { task, revision } => {
                 self.origin.counted(now, task, revision, &mut self.out);
             }
-            custody::Action::Adopted { task, from } => self.origin.restore(now, *task, from, extensions, &mut self.out),
+            custody::Action::Adopted { task, from } => self.origin.restore(now, *task, from, &mut self.out),
             custody::Action::Superseded { task, .. } => self.origin.give_up_task(now, task, &mut self.out),
             custody::Action::Reseat { task, custodians, former } => {
                 self.origin.set_custodians(now, task, custodians, former, &mut self.out);
@@ -125,8 +117,8 @@ impl Negotiator {
                 let after = after.and_then(|own| self.keeping.waits_for(own));
                 self.out.push(Action::Send { to, message: Message::EndAck(attempt), after });
             }
-            custody::Action::Cancel { task, principal } => {
-                self.origin.cancel(now, task, Canceller::of(&extensions, &principal), &mut self.out);
+            custody::Action::Cancel { task, by } => {
+                self.origin.cancel(now, task, by, &mut self.out);
             }
         }
     }

@@ -2,16 +2,27 @@
 //!
 //! Offers, declines, acceptances and ends are *statements*, which the driver signs (see [`super::frame`]). An origin's
 //! messages commit only the origin and are authenticated by the mesh connection.
+//!
+//! Statements are encoded as bincode, so a new field in one needs a new version of that encoding. The other messages are
+//! JSON, and can gain a field that has a default.
 
+use super::cause::Cause;
+use super::charging::ChargingTerms;
 use super::contents::CONTENTS_MAX;
+use super::continuation::KeptServers;
 use super::counter::{Counter, ROUNDS_MAX};
 use super::event::DETAIL_CHARS_MAX;
+use super::features::AskDetails;
 use super::need::{ChipNeed, DOCUMENT_BYTES_MAX, Need, VARIANTS_MAX};
 use super::outcome::RunOutcome;
+use super::recovery::LeasePlacement;
+use super::spot::SpotTerms;
 use super::target::Target;
+use crate::admission::{Release, RunProfile};
+use crate::json::{self, is_default};
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, OfferId, TaskId};
-use cpi::reason::Reason;
+use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, Quantity};
 use cpi::task::MEMORY_BYTES_MIN;
 use serde::{Deserialize, Serialize};
@@ -63,9 +74,13 @@ pub struct Ask {
     /// Bargaining round: 1, plus one for each counter-offer that the origin replied to.
     pub round: u8,
     /// The task document as JSON text, if the provider may commit.
+    #[serde(default, skip_serializing_if = "is_default", serialize_with = "json::optional_text")]
     pub document: Option<Bytes>,
     /// Members that may adopt the task and take over the lease; empty if the ask commits nothing.
     pub custodians: Vec<MemberId>,
+    /// What the provider needs to know beyond `need`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub details: AskDetails,
 }
 
 /// Provider to origin: the terms on which it can run the task. Signed.
@@ -102,6 +117,11 @@ pub struct Offer {
     pub carbon_g_per_kwh: Option<u32>,
     /// The provider's incarnation. An award that names an older one is checked again.
     pub incarnation: u64,
+    /// The terms by which the run is charged. Without them, an interrupted run is free.
+    #[serde(with = "super::charging::whole")]
+    pub charging: Option<ChargingTerms>,
+    /// The terms on which the run may be preempted. Without them, the capacity is guaranteed.
+    pub spot: Option<SpotTerms>,
 }
 
 /// Provider to origin: an explicit refusal of an ask or of a late award. Signed.
@@ -121,6 +141,8 @@ pub struct Decline {
     pub status: Vec<ClassUpdate>,
     /// A counter-offer, if any.
     pub counter: Option<Counter>,
+    /// What the reason code alone does not show.
+    pub cause: Cause,
 }
 
 /// The current free capacity of a server class.
@@ -154,9 +176,15 @@ pub struct Award {
     /// Limits, with the offered price as the maximum.
     pub limits: Limits,
     /// The task document as JSON text.
+    #[serde(serialize_with = "json::text")]
     pub document: Bytes,
     /// Members that may adopt the task and take over the lease.
     pub custodians: Vec<MemberId>,
+    /// What the provider may know of the task's admission record.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub profile: RunProfile,
+    /// The oldest release that may run the task.
+    pub min_release: Release,
 }
 
 /// Holder to provider: the run is bound, and further reports go to the sender.
@@ -170,6 +198,9 @@ pub struct Adopt {
     pub custodians: Vec<MemberId>,
     /// Whether to stop the run.
     pub stop: bool,
+    /// In a repeated order to stop the run, how long ago its task was cancelled, in ms.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cancelled_ms_ago: u64,
 }
 
 /// Provider to origin: committed. Signed, sent once the lease is on disk.
@@ -199,6 +230,13 @@ pub struct Accepted {
     pub lease_ttl_ms: u64,
     /// The provider's incarnation.
     pub incarnation: u64,
+    /// The terms by which the run is charged. Without them, an interrupted run is free.
+    #[serde(with = "super::charging::whole")]
+    pub charging: Option<ChargingTerms>,
+    /// The terms on which the run may be preempted. Without them, the capacity is guaranteed.
+    pub spot: Option<SpotTerms>,
+    /// The lease's servers and chips. The task's holder keeps them for a provider that loses its records.
+    pub placement: Option<LeasePlacement>,
 }
 
 pub use cpi::run::RunId as Attempt;
@@ -213,10 +251,22 @@ pub enum Progress {
         /// Milliseconds from the start to this message.
         since_ms: u64,
     },
-    /// The run lost its lease and is frozen.
-    Frozen,
+    /// The run is frozen.
+    Frozen {
+        /// Whether its lease is valid, so that the cause is in the provider's region.
+        is_local: bool,
+    },
     /// What the run is doing besides its command, such as pulling an image.
-    Activity(String),
+    Activity {
+        /// For the task's history.
+        text: String,
+        /// Why the run waits on its platform, if it does.
+        #[serde(default, skip_serializing_if = "is_default")]
+        platform_wait: Option<ReasonCode>,
+        /// Whether the run has been preempted, and its notice has begun.
+        #[serde(default, skip_serializing_if = "is_default")]
+        is_preempted: bool,
+    },
 }
 
 /// Provider to origin: the run ended. Signed, persisted before sending, and retransmitted until acknowledged.
@@ -230,6 +280,10 @@ pub struct Ended {
     pub origin: MemberId,
     /// How it ended.
     pub outcome: RunOutcome,
+    /// What the outcome's reason code alone does not show.
+    pub cause: Cause,
+    /// The servers that are kept for the task's next run.
+    pub kept_servers: Option<KeptServers>,
 }
 
 /// Provider to origin: a request to renew the leases of live runs. One message per node pair and period.
@@ -269,6 +323,10 @@ const LIST_MAX: usize = 256;
 const STATUS_MAX: usize = 16;
 /// Maximum number of custodians in a message.
 const CUSTODIANS_MAX: usize = 8;
+/// Maximum size of an ask's details, a profile or a placement, in bytes of JSON.
+const DETAILS_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of an outcome in bytes of JSON, so that a custody frame can carry it together with its task.
+const OUTCOME_BYTES_MAX: usize = 384 << 10;
 
 impl Target {
     fn is_bounded(&self) -> bool {
@@ -364,6 +422,7 @@ impl Message {
             Self::Ask(m) => {
                 m.need.is_bounded()
                     && (1..=ROUNDS_MAX).contains(&m.round)
+                    && json::fits(&m.details, DETAILS_BYTES_MAX)
                     && m.targets.len() <= TARGETS_MAX
                     && m.targets.iter().all(Target::is_bounded)
                     && m.document.as_ref().is_none_or(|d| d.len() <= DOCUMENT_BYTES_MAX)
@@ -372,12 +431,22 @@ impl Message {
             Self::Award(m) => {
                 m.need.is_bounded()
                     && m.target.is_bounded()
+                    && json::fits(&m.profile, DETAILS_BYTES_MAX)
                     && m.document.len() <= DOCUMENT_BYTES_MAX
                     && m.custodians.len() <= CUSTODIANS_MAX
             }
             Self::Adopt(m) => m.custodians.len() <= CUSTODIANS_MAX,
-            Self::Offer(m) => m.target.is_bounded() && m.currency.len() <= CURRENCY_BYTES_MAX,
-            Self::Accepted(m) => m.target.is_bounded() && m.currency.len() <= CURRENCY_BYTES_MAX,
+            Self::Offer(m) => {
+                m.target.is_bounded()
+                    && m.currency.len() <= CURRENCY_BYTES_MAX
+                    && m.charging.as_ref().is_none_or(ChargingTerms::is_bounded)
+            }
+            Self::Accepted(m) => {
+                m.target.is_bounded()
+                    && m.currency.len() <= CURRENCY_BYTES_MAX
+                    && m.charging.as_ref().is_none_or(ChargingTerms::is_bounded)
+                    && json::fits(&m.placement, DETAILS_BYTES_MAX)
+            }
             Self::Decline(m) => {
                 reason(&m.reason)
                     && m.status.len() <= STATUS_MAX
@@ -387,13 +456,17 @@ impl Message {
                         _ => true,
                     }
             }
-            Self::Ended(m) => m.outcome.is_bounded(),
+            Self::Ended(m) => {
+                m.outcome.is_bounded()
+                    && json::fits(&m.outcome, OUTCOME_BYTES_MAX)
+                    && m.kept_servers.as_ref().is_none_or(KeptServers::is_bounded)
+            }
             Self::Gone(_, why) => reason(why),
             Self::Renew(m) => m.runs.len() <= RENEW_ITEMS_MAX,
             Self::Renewed(m) => m.superseded.len() + m.unanswered.len() <= RENEW_ITEMS_MAX,
             Self::Seek(_, contents) => contents.len() <= CONTENTS_MAX,
             Self::Has(_, contents) => contents.len() <= CONTENTS_MAX,
-            Self::Progress(_, Progress::Activity(text)) => text.len() <= 4 * DETAIL_CHARS_MAX,
+            Self::Progress(_, Progress::Activity { text, .. }) => text.len() <= 4 * DETAIL_CHARS_MAX,
             Self::Release(_) | Self::Bound(_) | Self::Cancel(_) | Self::Progress(..) | Self::EndAck(_) => true,
         }
     }

@@ -4,7 +4,7 @@
 //! `CustodyBridge` around the `Custodian`, which replicates tasks. It routes each `Input` to the roles that need it.
 //! Origin and provider negotiate by messages even within one node, so local and remote runs follow the same protocol.
 //!
-//! The roles queue their effects in one `Outbox`. The driver drains it with `poll_output`, in order. An action that
+//! The roles queue their effects in one `Outbox`. The driver drains it with `poll_action`, in order. An action that
 //! depends on a write names it in `after`, and the driver delays that action until the write is synced. A crash
 //! therefore cannot lose a lease or a promise that a peer relies on.
 //!
@@ -13,26 +13,24 @@
 //! Those steps are thus replicated without waiting for another input. `Negotiator` documents the order of calls.
 
 use super::action::Action;
-use super::cause::{Canceller, Cause};
+use super::cause::Canceller;
 use super::config::NegotiationConfig;
 use super::credit::Credit;
 use super::directory::Directory;
-use super::features::tag_task;
 use super::input::Input;
 use super::keeping::CustodyBridge;
 use super::message::Message;
 use super::need::Need;
+use super::notice::Notice;
 use super::origin::queueing::QueuePlace;
 use super::origin::{Origin, OriginStats};
 use super::outbox::Outbox;
 use super::provider::Provider;
 use super::quota::Usage;
 use super::record::Restored;
-use super::rows::{Output, RowExtensions};
-use crate::admission::{Admission, Release};
+use crate::admission::Release;
 use crate::custody;
 use crate::custody::Custodian;
-use crate::extension::{Extensions, tags};
 use consensus_base::time::{Monotonic, Now};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{MemberId, TaskId};
@@ -96,14 +94,9 @@ impl Negotiator {
     /// Restores the state on disk. Call it once, before `Input::Pools` and before any task or message is handled. Each
     /// task resumes once its custodians have promised this node a higher epoch.
     pub fn restore(&mut self, now: Now, restored: Restored) {
-        self.restore_extended(now, restored, &RowExtensions::default());
-    }
-
-    /// Like [`Self::restore`], with the extensions that were stored with the tasks and leases.
-    pub fn restore_extended(&mut self, now: Now, restored: Restored, rows: &RowExtensions) {
-        self.provider.restore(now, restored.leases, rows, &mut self.out);
+        self.provider.restore(now, restored.leases, restored.gangs, &mut self.out);
         self.origin.count_stored(&restored.tasks);
-        self.keeping.custodian.restore_extended(now, restored.tasks, rows);
+        self.keeping.custodian.restore(now, restored.tasks);
         self.settle_custody(now);
     }
 
@@ -130,18 +123,6 @@ impl Negotiator {
         self.settle(now);
     }
 
-    /// Applies a notice that a member returned from [`Self::poll_notice`]. Unknown ones are ignored.
-    pub fn handle_notice(&mut self, now: Now, from: MemberId, notice: &Extensions) {
-        self.handle_stop_notice(now, from, notice);
-        self.handle_funds_notice(now, from, notice);
-        self.handle_queue_notice(now, from, notice);
-        self.origin.note_backlog(now, from, notice);
-        if let Some((run, warning)) = notice.get(tags::STALL_WARNING) {
-            self.origin.warn_of_stall(now, from, run, warning, &mut self.out);
-        }
-        self.settle(now);
-    }
-
     /// Applies one input. Afterwards call `poll_action` until it returns `None`, then re-arm `poll_timeout`.
     ///
     /// Custody is settled twice. The first pass applies the input's consequences, which can make tasks ready (a step
@@ -149,32 +130,23 @@ impl Negotiator {
     /// which can produce new steps. The second pass hands those to the custodian, so that their replication does not
     /// wait for the next input.
     pub fn handle(&mut self, now: Now, input: Input) {
-        self.handle_extended(now, input, Extensions::default());
-    }
-
-    /// Like [`Self::handle`], with the extensions of the input's message, loaded task or submitted task.
-    pub fn handle_extended(&mut self, now: Now, input: Input, extensions: Extensions) {
         self.sample(now);
         let (origin, provider, out) = (&mut self.origin, &mut self.provider, &mut self.out);
         match input {
-            Input::Submit(submission) => {
-                let (custodian, residency) = (&self.keeping.custodian, &submission.need.residency);
-                let admission = Admission::of_submission(&submission, &extensions);
-                let extensions = tag_task(&admission.needs, extensions);
-                let own_residency = extensions.get(tags::CUSTODY_RESIDENCY);
-                let residency = own_residency.as_deref().unwrap_or(residency);
-                match custodian.choose_for(residency, submission.wishes.durability, Release::BASELINE) {
-                    Ok(custodians) => origin.submit(now, *submission, admission, custodians, extensions, out),
+            Input::Submit(mut submission) => {
+                let admission =
+                    submission.admission.take().map_or_else(|| submission.inferred_admission(), |given| *given);
+                let residency = admission.restrictions.custody_residency.as_ref().unwrap_or(&submission.need.residency);
+                match self.keeping.custodian.choose_for(residency, submission.wishes.durability, admission.min_release)
+                {
+                    Ok(custodians) => origin.submit(now, *submission, admission, custodians, out),
                     Err(reason) => out.push(Action::Admitted { task: submission.task, result: Err(reason) }),
                 }
             }
             Input::Plan(request) => origin.plan(now, None, None, *request, out),
-            Input::ProjectPlan(project, request) => {
-                let guest = extensions.get(crate::extension::tags::GUEST);
-                origin.plan(now, Some(&project), guest, *request, out);
-            }
+            Input::ProjectPlan(project, guest, request) => origin.plan(now, Some(&project), guest, *request, out),
             Input::Cancel { task, principal } => {
-                let is_budget = crate::legacy::canceller_of(&principal).is_budget;
+                let is_budget = principal.starts_with(super::BUDGET_PRINCIPAL);
                 let by = Canceller { principal, member: Some(self.me), is_budget };
                 if origin.has(task) {
                     origin.cancel(now, task, by, out);
@@ -182,9 +154,9 @@ impl Negotiator {
                     self.keeping.custodian.request_cancel(now, task, by);
                 }
             }
-            Input::Custody { .. } | Input::Loaded { .. } => self.forward_to_custodian(now, input, extensions),
+            Input::Custody { .. } | Input::Loaded { .. } => self.forward_to_custodian(now, input),
             Input::AllowedCustodians(origin, members) => self.keeping.custodian.restore_allowed(origin, members),
-            Input::Message { from, message } => self.message(now, from, message, &extensions),
+            Input::Message { from, message } => self.message(now, from, message),
             Input::Persisted { up_to } => self.keeping.persisted(now, up_to),
             Input::Member { member, place, active } => {
                 provider.learn_place(member, &place, active);
@@ -295,38 +267,38 @@ impl Negotiator {
         self.provider.absences.expire(now.mono, self.origin.directory());
     }
 
-    fn message(&mut self, now: Now, from: MemberId, message: Message, extensions: &Extensions) {
+    fn message(&mut self, now: Now, from: MemberId, message: Message) {
         let Some((message, unanswered)) = self.unless_unclaimed(now, message) else { return };
         let (origin, provider, rng, out) = (&mut self.origin, &mut self.provider, &mut self.rng, &mut self.out);
         match message {
-            Message::Ask(ask) => provider.ask(now, from, *ask, extensions, rng, out),
-            Message::Award(award) => provider.award(now, from, *award, extensions, rng, out),
+            Message::Ask(ask) => provider.ask(now, from, *ask, rng, out),
+            Message::Award(award) => provider.award(now, from, *award, rng, out),
             Message::Release(attempt) => provider.release(now, from, attempt, out),
             Message::Bound(attempt) => provider.bound(now, from, attempt, out),
             Message::Adopt(adopt) => {
-                let stopped = adopt.stop.then_some(adopt.attempt);
+                let stopped = adopt.stop.then_some((adopt.attempt, adopt.cancelled_ms_ago));
                 provider.adopt(now, from, adopt, out);
-                if let Some(attempt) = stopped {
-                    provider.note_stop_delay(now, from, attempt, extensions);
+                if let Some((attempt, cancelled_ms_ago)) = stopped {
+                    provider.note_stop_delay(now, from, attempt, cancelled_ms_ago);
                 }
             }
             Message::Cancel(attempt) => {
                 provider.cancel(now, from, attempt, out);
-                provider.note_stop_delay(now, from, attempt, extensions);
+                provider.note_stop_delay(now, from, attempt, 0);
             }
             Message::EndAck(attempt) => provider.end_ack(now, from, attempt, out),
             Message::Renewed(renewed) => provider.renewed(now, from, renewed, out),
             Message::Offer(offer) => {
-                origin.note_egress_price(from, &offer, super::ChargingTerms::of(extensions));
+                origin.note_egress_price(from, &offer);
                 origin.offered(now, from, *offer, out);
             }
             Message::Decline(decline) => {
-                let cause = Cause::of(extensions, Some(&decline.reason));
+                let cause = decline.cause;
                 origin.declined(now, from, *decline, cause, out);
             }
-            Message::Accepted(accepted) => origin.accepted(now, from, *accepted, extensions, out),
-            Message::Progress(attempt, progress) => origin.progress(now, from, attempt, progress, extensions, out),
-            Message::Ended(ended) => origin.ended(now, from, *ended, extensions, out),
+            Message::Accepted(accepted) => origin.accepted(now, from, *accepted, out),
+            Message::Progress(attempt, progress) => origin.progress(now, from, attempt, progress, out),
+            Message::Ended(ended) => origin.ended(now, from, *ended, out),
             Message::Gone(attempt, reason) => origin.gone(now, from, attempt, reason, out),
             Message::Has(about, contents) => origin.has_contents(now, from, about, contents),
             // The driver answers this itself.
@@ -368,20 +340,12 @@ impl Negotiator {
     #[inline]
     #[must_use]
     pub fn poll_action(&mut self) -> Option<Action> {
-        self.poll_output().map(|output| output.action)
-    }
-
-    /// Like [`Self::poll_action`], with the extensions to send or store. A driver that drops them acts like an older
-    /// release.
-    #[inline]
-    #[must_use]
-    pub fn poll_output(&mut self) -> Option<Output> {
         self.out.pop()
     }
 
     /// Returns the next notice and its recipient, which may be this node. Drain it together with the actions.
     #[must_use]
-    pub fn poll_notice(&mut self) -> Option<(MemberId, Extensions)> {
+    pub fn poll_notice(&mut self) -> Option<(MemberId, Notice)> {
         self.out.notices.pop_front()
     }
 

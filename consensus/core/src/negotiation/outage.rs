@@ -15,7 +15,7 @@ const INTERRUPTION_EVERY_MS: u64 = 6 * 3_600_000;
 
 /// A node's announcement that it stops and will return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PlannedStop {
+pub struct PlannedStop {
     /// The incarnation that stops. A message of a later one ends the stop.
     pub incarnation: u64,
     /// The longest that the node expects to be down.

@@ -3,11 +3,10 @@
 use super::action::{Action, PersistId, RunOrder};
 use super::event::TaskEvent;
 use super::message::Message;
+use super::notice::Notice;
 use super::record::{Record, TaskRecord};
-use super::rows::{Batch, Output, RowExtensions};
 use crate::custody;
 use crate::custody::CustodyRecord;
-use crate::extension::{Extended, Extensions, Tag};
 use cpi::ids::MemberId;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,8 +14,8 @@ use std::sync::Arc;
 /// Pending actions and the persist id counter.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    actions: VecDeque<Output>,
-    pub(super) notices: VecDeque<(MemberId, Extensions)>,
+    actions: VecDeque<Action>,
+    pub(super) notices: VecDeque<(MemberId, Notice)>,
     last: PersistId,
     steps: VecDeque<Step>,
     to_own_custodian: VecDeque<custody::Message>,
@@ -30,13 +29,11 @@ pub(super) struct Step {
     pub record: Arc<CustodyRecord>,
     pub task: Option<Arc<TaskRecord>>,
     pub events: Vec<TaskEvent>,
-    pub rows: RowExtensions,
 }
 
 impl Outbox {
     /// Requests a persist. If the records include a custody record, also queues a step for replication.
-    pub fn persist(&mut self, batch: impl Into<Batch>) -> PersistId {
-        let Batch { records, rows } = batch.into();
+    pub fn persist(&mut self, records: Vec<Record>) -> PersistId {
         let record = records.iter().find_map(|r| match r {
             Record::Custody(custody) => Some(custody.clone()),
             _ => None,
@@ -51,9 +48,9 @@ impl Outbox {
                 _ => None,
             });
             let persist = PersistId(self.last.0 + 1);
-            self.steps.push_back(Step { persist, events: events.collect(), record, task, rows: rows.clone() });
+            self.steps.push_back(Step { persist, events: events.collect(), record, task });
         }
-        self.keep(Batch { records, rows })
+        self.keep(records)
     }
 
     /// Whether a step or message is queued for the local custodian.
@@ -77,28 +74,25 @@ impl Outbox {
     }
 
     /// Requests a persist without replication.
-    pub(super) fn keep(&mut self, batch: impl Into<Batch>) -> PersistId {
-        let Batch { records, rows } = batch.into();
+    pub(super) fn keep(&mut self, records: Vec<Record>) -> PersistId {
         self.last.0 += 1;
-        self.push(Output { rows, ..Action::Persist { id: self.last, records }.into() });
+        self.push(Action::Persist { id: self.last, records });
         self.last
     }
 
     /// Sends a message immediately.
-    pub fn send(&mut self, to: MemberId, message: impl Into<Extended<Message>>) {
-        let Extended { value: message, extensions } = message.into();
-        self.push(Output { extensions, ..Action::Send { to, message, after: None }.into() });
+    pub fn send(&mut self, to: MemberId, message: Message) {
+        self.push(Action::Send { to, message, after: None });
     }
 
     /// Sends a message once `after` is on disk.
-    pub fn send_after(&mut self, after: PersistId, to: MemberId, message: impl Into<Extended<Message>>) {
-        let Extended { value: message, extensions } = message.into();
-        self.push(Output { extensions, ..Action::Send { to, message, after: Some(after) }.into() });
+    pub fn send_after(&mut self, after: PersistId, to: MemberId, message: Message) {
+        self.push(Action::Send { to, message, after: Some(after) });
     }
 
-    /// Sends a notice: a message that consists of one extension. It is unsigned.
-    pub fn notify<T: serde::Serialize>(&mut self, to: MemberId, tag: Tag<T>, value: &T) {
-        self.notices.push_back((to, Extensions::of(tag, value)));
+    /// Sends a notice immediately.
+    pub fn notify(&mut self, to: MemberId, notice: Notice) {
+        self.notices.push_back((to, notice));
     }
 
     /// Sends an order to the executor immediately.
@@ -112,13 +106,13 @@ impl Outbox {
     }
 
     /// Queues any other action.
-    pub fn push(&mut self, action: impl Into<Output>) {
-        self.actions.push_back(action.into());
+    pub fn push(&mut self, action: Action) {
+        self.actions.push_back(action);
     }
 
     /// The next action.
     #[inline]
-    pub fn pop(&mut self) -> Option<Output> {
+    pub fn pop(&mut self) -> Option<Action> {
         self.actions.pop_front()
     }
 }

@@ -1,5 +1,6 @@
 //! The result of a plan: all offers and refusals for a task that was not submitted, and the first choice.
 
+use super::cause::Cause;
 use super::decision::{Clause, Refused, Terms};
 use super::directory::Directory;
 use super::message::Offer;
@@ -10,6 +11,7 @@ use consensus_base::time::Timestamp;
 use cpi::ids::{Fence, MemberId, PlanId};
 use cpi::reason::Reason;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A region's offer in a plan, with its score.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +47,8 @@ pub struct PlanResult {
     pub offers: Vec<PlannedOffer>,
     /// Refusals, by member.
     pub refusals: Vec<Refused>,
+    /// The cause of each region's decline.
+    pub causes: BTreeMap<MemberId, Cause>,
     /// Number of candidates not asked because the plan reached its limit of regions.
     pub unasked: u32,
     /// The first choice, if there is one.

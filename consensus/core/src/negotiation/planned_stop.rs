@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! stopping node                        every member, including itself
-//!   STOPPING {for_ms}            ->      as holder: records the stop with the tasks that run there
+//!   Stopping {for_ms}            ->      as holder: records the stop with the tasks that run there
 //!                                        as provider: extends the leases that the stopping node would renew
-//!                                <-    STOP_NOTED {the runs that it waits for}
+//!                                <-    StopNoted {the runs that it waits for}
 //!   extends those runs' leases
 //! ```
 //!
@@ -12,19 +12,19 @@
 
 use super::message::Attempt;
 use super::negotiator::Negotiator;
+use super::notice::Notice;
 use super::outage::PlannedStop;
-use crate::extension::{Extensions, tags};
 use consensus_base::time::Now;
 use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Maximum number of runs in one [`StopNoted`], which must fit an extension.
+/// Maximum number of runs in one [`StopNoted`], which must fit a frame.
 const NOTED_MAX: usize = 1_000;
 
 /// A holder's promise not to replace these runs during a planned stop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StopNoted {
+pub struct StopNoted {
     /// The stop, shortened to the holder's longest wait.
     pub stop: PlannedStop,
     pub runs: Vec<Attempt>,
@@ -66,18 +66,13 @@ impl Negotiator {
         self.provider.note_saved(now.wall, &run);
     }
 
-    pub(super) fn handle_stop_notice(&mut self, now: Now, from: MemberId, notice: &Extensions) {
-        if let Some(mut stop) = notice.get(tags::STOPPING) {
-            stop.for_ms = stop.for_ms.min(self.origin.config.provider.frozen_ms_max);
-            self.keeping.custodian.expect_back(from, now.mono.plus_ms(stop.for_ms));
-            self.provider.origin_stops(now, from, stop, &mut self.out);
-            let runs = self.origin.provider_stops(now, from, stop, &mut self.out);
-            for runs in runs.chunks(NOTED_MAX).chain(runs.is_empty().then_some(&runs[..])) {
-                self.out.notify(from, tags::STOP_NOTED, &StopNoted { stop, runs: runs.to_vec() });
-            }
-        }
-        if let Some(noted) = notice.get(tags::STOP_NOTED) {
-            self.provider.stop_noted(now, from, noted, &mut self.out);
+    pub(super) fn handle_stopping(&mut self, now: Now, from: MemberId, mut stop: PlannedStop) {
+        stop.for_ms = stop.for_ms.min(self.origin.config.provider.frozen_ms_max);
+        self.keeping.custodian.expect_back(from, now.mono.plus_ms(stop.for_ms));
+        self.provider.origin_stops(now, from, stop, &mut self.out);
+        let runs = self.origin.provider_stops(now, from, stop, &mut self.out);
+        for runs in runs.chunks(NOTED_MAX).chain(runs.is_empty().then_some(&runs[..])) {
+            self.out.notify(from, Notice::StopNoted(StopNoted { stop, runs: runs.to_vec() }));
         }
     }
 }

@@ -4,23 +4,21 @@
 //! origin                                   provider
 //!   Ask {quote} + QueueTerms        ->       lists the task for a while
 //!                                   <-     Decline {expected start}
-//!                                   <-     notice CALLED           its turn has come, and room is kept for it
+//!                                   <-     notice Called           its turn has come, and room is kept for it
 //!   Ask {commit or hold}            ->
-//!   notice WITHDRAWN                ->     to the other regions that list it
+//!   notice Withdrawn                ->     to the other regions that list it
 //! ```
 //!
 //! All of it is soft state: the origin repeats its listings, and the provider repeats its calls.
 
 use super::message::ClassUpdate;
 use super::negotiator::Negotiator;
-use crate::extension::{Extensions, tags};
-use consensus_base::time::Now;
-use cpi::ids::{MemberId, TaskId};
+use cpi::ids::TaskId;
 use serde::{Deserialize, Serialize};
 
 /// The facts by which a provider orders a task among those that wait.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct QueueTerms {
+pub struct QueueTerms {
     /// A number for its project, and that project's recent use per weight at the origin.
     pub project: u32,
     pub load: u64,
@@ -39,7 +37,7 @@ pub(crate) struct QueueTerms {
 
 /// A provider's notice that a listed task can start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Called {
+pub struct Called {
     pub task: TaskId,
     /// The free capacity of the class, including the room that is kept for the task.
     pub status: ClassUpdate,
@@ -78,20 +76,5 @@ impl Negotiator {
     pub fn set_queue_policy(&mut self, policy: QueuePolicy) {
         self.provider.calendar.policy = policy;
         self.origin.predictor.is_off = !policy.predicts;
-    }
-
-    pub(super) fn handle_queue_notice(&mut self, now: Now, from: MemberId, notice: &Extensions) {
-        if let Some(called) = notice.get(tags::CALLED) {
-            self.origin.called(now, from, called, &mut self.out);
-        }
-        if let Some(task) = notice.get(tags::WITHDRAWN) {
-            self.provider.unlist(from, task);
-        }
-        if let Some(kept) = notice.get(tags::KEEP_SERVERS) {
-            self.provider.renew_kept(now, from, kept);
-        }
-        if let Some(run) = notice.get(tags::RELEASE_SERVERS) {
-            self.provider.release_kept(from, run);
-        }
     }
 }

@@ -2,18 +2,23 @@
 
 use super::amount::share_of;
 use super::capacity::Seats;
+use super::continuation::WaitingGang;
 use super::decision::Decision;
 use super::document::read_document;
 use super::event::{TaskEvent, TaskState};
+use super::facts::LeaseFacts;
 use super::message::Attempt;
 use super::need::{Need, Preferences};
 use super::outcome::{EndedRun, RunOutcome};
 use super::stay::Stay;
 use super::target::Target;
+use crate::admission::Admission;
 use crate::custody::CustodyRecord;
+use crate::json::is_default;
 use bytes::Bytes;
 use consensus_base::time::Timestamp;
 use cpi::filter::FilterError;
+use cpi::ids::ContentDigest;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::{Firmness, Quantity};
 use cpi::task::TaskSpec;
@@ -30,13 +35,20 @@ pub struct TaskRecord {
     /// The submitter.
     pub principal: String,
     /// The client's idempotency key.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub idempotency_key: Option<String>,
     /// The document as JSON text.
+    #[serde(serialize_with = "crate::json::text")]
     pub document: Bytes,
     /// The need, resolved with the dictionary current at submission.
     pub need: Need,
     /// The time of submission.
     pub submitted: Timestamp,
+    /// What its origin decided when it admitted it.
+    pub admission: Admission,
+    /// Proves to its origin who submitted what; see [`submission_proof`](super::recovery::submission_proof).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub proof: Option<ContentDigest>,
 }
 
 /// Why the stored document of a task cannot be used.
@@ -86,7 +98,7 @@ pub struct LeaseRecord {
     /// ISO 4217.
     pub currency: SmolStr,
     /// Content digest of the need, for retransmitting the acceptance.
-    pub need: cpi::ids::ContentDigest,
+    pub need: ContentDigest,
     /// Whether the run continues after the lease expires.
     pub finish_on_partition: bool,
     /// Members that may adopt the task and so become `origin`.
@@ -94,11 +106,15 @@ pub struct LeaseRecord {
     /// The holder's epoch.
     pub epoch: Epoch,
     /// The document as JSON text.
+    #[serde(serialize_with = "crate::json::text")]
     pub document: Bytes,
     /// The lease's current phase.
     pub phase: LeasePhase,
     /// Set at the end, kept until the origin has it. Before the end, it is set only if the run was evicted.
     pub outcome: Option<RunOutcome>,
+    /// Its terms, and what has happened to its run.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub facts: LeaseFacts,
 }
 
 /// The lifecycle phase of a lease.
@@ -140,6 +156,8 @@ pub enum Record {
     EndedRun(Box<EndedRun>),
     /// The only members that another origin allows as custodians; `None` deletes the row.
     AllowedCustodians(MemberId, Option<BTreeSet<MemberId>>),
+    /// The servers that this provider keeps for the next run of a gang; `None` deletes the row.
+    KeptServers(TaskId, Option<Box<WaitingGang>>),
 }
 
 /// The state loaded from disk after a restart.
@@ -149,6 +167,8 @@ pub struct Restored {
     pub tasks: Vec<RestoredTask>,
     /// Leases of this provider that are not settled.
     pub leases: Vec<LeaseRecord>,
+    /// The gangs for which this provider keeps servers.
+    pub gangs: Vec<WaitingGang>,
 }
 
 /// A task as found on disk.

@@ -2,12 +2,10 @@
 //! records, from which the negotiator starts as it does after a crash.
 
 use super::capacity::Seats;
-use super::{
-    Attempt, ChargedRun, ChargingTerms, LeasePhase, LeaseRecord, Need, TaskEvent, TaskRecord, TaskState, read_document,
-};
-use crate::admission::{Admission, RunProfile, TaskOwner};
+use super::{Attempt, ChargedRun, LeasePhase, LeaseRecord, Need, TaskEvent, TaskRecord, TaskState, read_document};
+use super::{LeaseFacts, TaskFacts};
+use crate::admission::{Admission, Evidence, RunProfile, TaskOwner};
 use crate::custody::{self, Binding, CustodyRecord};
-use crate::extension::{Extensions, tags};
 use bytes::Bytes;
 use consensus_base::time::Timestamp;
 use cpi::dictionary::Dictionary;
@@ -25,8 +23,8 @@ pub const UNVERIFIED_OWNER: &str = "unknown/_restored";
 const NO_DOCUMENT: &[u8] = br#"{"name":"restored","command":["false"],"retry":{"max_attempts":1}}"#;
 
 /// The part of a lease that its task's binding lacks.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LeasePlacement {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeasePlacement {
     lease: LeaseId,
     server: u32,
     seats: Seats,
@@ -41,12 +39,12 @@ impl From<&LeaseRecord> for LeasePlacement {
     }
 }
 
-/// The extension by which an origin recognizes its own submission: a MAC of the id, the owner and the document.
-pub fn submission_proof(key: &SigningKey, task: TaskId, principal: &str, document: &[u8]) -> Extensions {
+/// The proof by which an origin recognizes its own submission: a MAC of the id, the owner and the document.
+pub fn submission_proof(key: &SigningKey, task: TaskId, principal: &str, document: &[u8]) -> ContentDigest {
     // The input has a fixed length, so a prefixed key is enough.
     let [principal, document] = [principal.as_bytes(), document].map(ContentDigest::of);
     let input = [&b"causeway/submission/1\0"[..], key.as_bytes(), &task.0, &principal.0, &document.0].concat();
-    Extensions::of(tags::SUBMISSION_MAC, &ContentDigest::of(&input))
+    ContentDigest::of(&input)
 }
 
 /// What one member stores about a task.
@@ -56,8 +54,9 @@ pub struct TaskCopy {
     pub record: TaskRecord,
     /// Its state.
     pub custody: CustodyRecord,
-    /// The extensions of that state.
-    pub extensions: Extensions,
+    /// In a copy for a provider, the profile that stands in for the admission record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub profile: Option<RunProfile>,
     /// Its latest events.
     pub events: Vec<TaskEvent>,
     /// Whether a provider derived it from a lease.
@@ -66,8 +65,8 @@ pub struct TaskCopy {
 
 impl TaskCopy {
     /// A custodian's copy, without events.
-    pub fn new(record: TaskRecord, custody: CustodyRecord, extensions: Extensions) -> Self {
-        Self { record, custody, extensions, events: Vec::new(), is_from_lease: false }
+    pub fn new(record: TaskRecord, custody: CustodyRecord) -> Self {
+        Self { record, custody, profile: None, events: Vec::new(), is_from_lease: false }
     }
 
     /// What `provider` knows of a task from a lease that its origin holds. It is the only copy if the task has no other
@@ -90,6 +89,8 @@ impl TaskCopy {
             currency: lease.currency.clone(),
             at: submitted,
         };
+        let charged_runs =
+            lease.facts.charging.iter().map(|terms| ChargedRun::new(binding.clone(), terms.clone())).collect();
         let custodians = if lease.custodians.is_empty() { vec![origin] } else { lease.custodians.clone() };
         let custody = CustodyRecord {
             promised: lease.epoch,
@@ -98,8 +99,19 @@ impl TaskCopy {
             fence,
             runs: 1,
             binding: Some(Arc::new(binding)),
+            facts: Arc::new(TaskFacts { charged_runs, ..TaskFacts::default() }),
             ..CustodyRecord::submitted(task, custodians, origin)
         };
+
+        let evidence = Evidence {
+            principal: UNVERIFIED_OWNER,
+            idempotency_key: None,
+            document: &document,
+            need: &need,
+            is_pinned: false,
+            profile: Some(&lease.facts.profile),
+        };
+        let admission = evidence.admission();
         let record = TaskRecord {
             task,
             principal: UNVERIFIED_OWNER.to_owned(),
@@ -107,51 +119,39 @@ impl TaskCopy {
             document,
             need,
             submitted,
+            admission,
+            proof: None,
         };
-        Some(Self { is_from_lease: true, ..Self::new(record, custody, Extensions::default()) })
-    }
-
-    /// Adds the charging terms and the profile among the extensions of the lease that this copy was derived from.
-    #[must_use]
-    pub fn with_terms_of(mut self, lease: &Extensions) -> Self {
-        if let Some((binding, terms)) = self.custody.binding.as_deref().zip(ChargingTerms::of(lease)) {
-            self.extensions.set(tags::CHARGED_RUNS, &vec![ChargedRun::new(binding.clone(), terms)]);
-        }
-        if let Some(profile) = lease.get(tags::RUN_PROFILE) {
-            self.extensions.set(tags::RUN_PROFILE, &profile);
-        }
-        self
+        Some(Self { is_from_lease: true, ..Self::new(record, custody) })
     }
 
     /// The record of the bound run, if it has charging terms.
     fn charged_run(&self) -> Option<ChargedRun> {
-        ChargedRun::all(&self.extensions).into_iter().find(|run| self.custody.binding.as_deref() == Some(&run.binding))
+        self.custody
+            .facts
+            .charged_runs
+            .iter()
+            .find(|run| self.custody.binding.as_deref() == Some(&run.binding))
+            .cloned()
     }
 
-    /// The extensions of the lease that [`Self::lease_at`] returns.
-    pub fn lease_extensions(&self) -> Extensions {
-        let charging = ChargingTerms::tag(self.charged_run().map(|run| run.terms).as_ref());
-        self.profile().into_iter().fold(charging, |all, profile| all.with(tags::RUN_PROFILE, &profile))
-    }
-
-    /// What a provider may know of the task's record. `None` if an earlier release admitted it.
-    fn profile(&self) -> Option<RunProfile> {
-        let of_record = self.extensions.get(tags::ADMISSION).as_ref().map(RunProfile::from);
-        of_record.or_else(|| self.extensions.get(tags::RUN_PROFILE))
+    /// What a provider may know of the task's record.
+    fn profile(&self) -> RunProfile {
+        self.profile.clone().unwrap_or_else(|| RunProfile::from(&self.record.admission))
     }
 
     /// Removes what only custodians may know.
     pub fn restrict_to_provider(&mut self) {
-        let profile = self.profile();
-        (self.record.principal, self.record.idempotency_key, self.custody.cancel) = (String::new(), None, None);
-        let (placement, charged) = (self.extensions.get(tags::LEASE_PLACEMENT), self.charged_run());
-        self.extensions = placement.map(|it| Extensions::of(tags::LEASE_PLACEMENT, &it)).unwrap_or_default();
-        if let Some(run) = charged {
-            self.extensions.set(tags::CHARGED_RUNS, &vec![run]);
-        }
-        if let Some(profile) = profile {
-            self.extensions.set(tags::RUN_PROFILE, &profile);
-        }
+        self.profile = Some(self.profile());
+        self.record.principal.clear();
+        self.record.idempotency_key = None;
+        self.record.admission = Admission::default();
+        self.record.proof = None;
+
+        let lease_placement = self.custody.facts.lease_placement.clone();
+        let charged_runs = self.charged_run().into_iter().collect();
+        self.custody.facts = Arc::new(TaskFacts { lease_placement, charged_runs, ..TaskFacts::default() });
+        self.custody.cancel = None;
     }
 
     /// Checks a copy that `from` sent to `me`. A task of this origin loses its owner unless `key` proves its submission.
@@ -165,15 +165,14 @@ impl TaskCopy {
         if !(may_know && is_one_task && custody::is_bounded(&self.custody) && custody::is_task_bounded(&self.record)) {
             return None;
         }
-        let expected = submission_proof(key, *task, principal, document).get(tags::SUBMISSION_MAC);
-        if self.custody.origin == me && self.extensions.get(tags::SUBMISSION_MAC) != expected {
+        let expected = submission_proof(key, *task, principal, document);
+        if self.custody.origin == me && self.record.proof != Some(expected) {
             (self.record.principal, self.record.idempotency_key) = (UNVERIFIED_OWNER.to_owned(), None);
         }
 
         // The proof covers the principal, but not the owner in the admission record.
-        if let Some(admission) = self.extensions.get(tags::ADMISSION).filter(|_| self.custody.origin == me) {
-            let owner = TaskOwner::of_principal(&self.record.principal);
-            self.extensions.set(tags::ADMISSION, &Admission { owner, ..admission });
+        if self.custody.origin == me {
+            self.record.admission.owner = TaskOwner::of_principal(&self.record.principal);
         }
         Some(self)
     }
@@ -198,9 +197,7 @@ impl TaskCopy {
                 let (fence, state, runs) = (theirs.fence, theirs.state, ours.runs + 1);
                 merged.custody = CustodyRecord { binding, written, fence, state, runs, ..ours.clone() };
                 if let Some(run) = self.charged_run() {
-                    let mut runs = ChargedRun::all(&merged.extensions);
-                    runs.push(run);
-                    merged.extensions.set(tags::CHARGED_RUNS, &runs);
+                    merged.custody.facts_mut().charged_runs.push(run);
                 }
             }
         } else if !ours.closed && theirs.version() > ours.version() {
@@ -216,7 +213,7 @@ impl TaskCopy {
     pub fn lease_at(&self, me: MemberId) -> Option<LeaseRecord> {
         let Self { record, custody, .. } = self;
         let binding = custody.binding.as_ref().filter(|binding| binding.provider == me && custody.end.is_none())?;
-        let LeasePlacement { lease, server, seats, quantity, firmness } = self.extensions.get(tags::LEASE_PLACEMENT)?;
+        let LeasePlacement { lease, server, seats, quantity, firmness } = custody.facts.lease_placement.clone()?;
         (lease == binding.lease).then(|| LeaseRecord {
             attempt: Attempt { task: custody.task, fence: binding.fence },
             lease,
@@ -235,6 +232,11 @@ impl TaskCopy {
             document: record.document.clone(),
             phase: LeasePhase::Started,
             outcome: None,
+            facts: LeaseFacts {
+                profile: self.profile(),
+                charging: self.charged_run().map(|run| run.terms),
+                ..LeaseFacts::default()
+            },
         })
     }
 }
@@ -252,9 +254,23 @@ mod tests {
     fn submitted(key: &SigningKey) -> TaskCopy {
         let (task, principal, document) = (TaskId([1; 16]), "ada/vision".to_owned(), Bytes::from_static(NO_DOCUMENT));
         let need = Need::of(&read_document(&document).unwrap().spec, &Dictionary::first());
-        let proof = submission_proof(key, task, &principal, &document);
-        let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: Timestamp(1) };
-        TaskCopy::new(record, CustodyRecord::submitted(task, vec![ME, PEER, MemberId(3)], ME), proof)
+        let proof = Some(submission_proof(key, task, &principal, &document));
+        let admission = Admission {
+            owner: TaskOwner::of_principal(&principal),
+            kind: crate::admission::TaskKind::Snapshot,
+            ..Admission::default()
+        };
+        let record = TaskRecord {
+            task,
+            principal,
+            idempotency_key: None,
+            document,
+            need,
+            submitted: Timestamp(1),
+            admission,
+            proof,
+        };
+        TaskCopy::new(record, CustodyRecord::submitted(task, vec![ME, PEER, MemberId(3)], ME))
     }
 
     #[test]
@@ -268,7 +284,7 @@ mod tests {
         assert_eq!(owner(|_| ()).unwrap(), "ada/vision");
         assert_eq!(owner(|copy| copy.record.principal = "ada/other".into()).unwrap(), UNVERIFIED_OWNER);
         assert_eq!(owner(|copy| copy.record.document = "{}".into()).unwrap(), UNVERIFIED_OWNER);
-        assert_eq!(owner(|copy| copy.extensions = Extensions::default()).unwrap(), UNVERIFIED_OWNER);
+        assert_eq!(owner(|copy| copy.record.proof = None).unwrap(), UNVERIFIED_OWNER);
         assert_eq!(owner(|copy| copy.custody.custodians = vec![ME]), None);
     }
 
@@ -276,17 +292,16 @@ mod tests {
     fn a_provider_gets_the_profile_and_an_unproven_record_loses_its_owner() {
         let key = SigningKey::from_bytes(&[1; 32]);
         let mut copy = submitted(&key);
-        let admission = Admission::of_task(&copy.record, &copy.extensions);
-        copy.extensions.set(tags::ADMISSION, &admission);
+        let admission = copy.record.admission.clone();
 
         let mut restricted = copy.clone();
         restricted.restrict_to_provider();
-        assert_eq!(restricted.extensions.get(tags::ADMISSION), None);
-        assert_eq!(restricted.lease_extensions().get(tags::RUN_PROFILE), Some(RunProfile::from(&admission)));
+        assert_eq!(restricted.record.admission, Admission::default());
+        assert_eq!(restricted.profile(), RunProfile::from(&admission));
 
         copy.record.document = "{}".into();
         let checked = copy.checked(PEER, ME, &key).unwrap();
-        assert_eq!(Admission::of_task(&checked.record, &checked.extensions).owner.project, "_restored");
+        assert_eq!(checked.record.admission.owner.project, "_restored");
     }
 
     #[test]

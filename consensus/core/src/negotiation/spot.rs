@@ -3,8 +3,6 @@
 //! A task asks for it with [`JobFeatures::SPOT`](cpi::task::job::JobFeatures::SPOT). The provider signs its
 //! [`SpotTerms`] with the offer and the acceptance.
 
-use super::cause::Cause;
-use crate::extension::{Extensions, tags};
 use cpi::ids::Fence;
 use serde::{Deserialize, Serialize};
 
@@ -50,28 +48,10 @@ impl SpotTerms {
         }
     }
 
-    /// The terms on an offer, an acceptance or a lease. Without them, the capacity is guaranteed.
-    pub fn of(extensions: &Extensions) -> Option<Self> {
-        extensions.get(tags::SPOT)
-    }
-
-    /// Adds `terms`, if there are any, to the extensions of a message or lease.
-    pub(super) fn tag(terms: Option<Self>, extensions: Extensions) -> Extensions {
-        match terms {
-            Some(terms) => extensions.with(tags::SPOT, &terms),
-            None => extensions,
-        }
-    }
-
     /// A price less the discount, rounded up.
     pub fn discounted(&self, micro: u64) -> u64 {
         let share = 1000_u32.saturating_sub(self.discount_permille);
         (u128::from(micro) * u128::from(share)).div_ceil(1000) as u64
-    }
-
-    /// Whether the lease with these extensions was preempted.
-    pub fn is_preempted(lease: &Extensions) -> bool {
-        lease.get(tags::CAUSE) == Some(Cause::Preemption)
     }
 }
 
@@ -90,11 +70,4 @@ pub struct SpotHistory {
     pub saved_ms: u64,
     /// The preemptions that count neither as attempts nor as interruptions.
     pub(super) exempt: u32,
-}
-
-impl SpotHistory {
-    /// The history of the task with these extensions.
-    pub fn of(task: &Extensions) -> Self {
-        task.get(tags::SPOT_HISTORY).unwrap_or_default()
-    }
 }

@@ -1,6 +1,6 @@
 //! The reasons of tasks that a pool's platform did not start, or cannot run within its limits.
 
-use crate::legacy::wording::{LIMIT_OF_POOL, NOT_STARTED_IN, RUNS_LIMITED_TO};
+use crate::negotiation::wording::{LIMIT_OF_POOL, NOT_STARTED_IN, RUNS_LIMITED_TO};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::DurationText;
 

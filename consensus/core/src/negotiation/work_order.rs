@@ -1,6 +1,6 @@
 //! What origins and providers share about manual pools, where a person prepares each run on a work order.
 
-use crate::legacy::wording::{WAITING_FOR_ORDER_IN, WORK_ORDER};
+use crate::negotiation::wording::{WAITING_FOR_ORDER_IN, WORK_ORDER};
 use consensus_base::time::Timestamp;
 use cpi::reason::{Reason, ReasonCode};
 

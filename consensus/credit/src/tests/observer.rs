@@ -4,10 +4,10 @@ use super::{PROVIDER, day};
 use crate::{Kind, Observer, Subject};
 use consensus_base::time::Timestamp;
 use consensus_core::custody::{Binding, CancelMark, CustodyRecord, EndMark};
-use consensus_core::extension::Extensions;
+use consensus_core::negotiation::Canceller;
 use consensus_core::negotiation::{
-    Actor, Cause, EndedRun, EventKind, LeasePhase, LeaseRecord, Need, Record, Row, RowExtensions, RunOutcome, Seats,
-    Target, TaskEvent, TaskRecord, TaskState,
+    Actor, Cause, EndedRun, EventKind, LeasePhase, LeaseRecord, Need, Record, RunOutcome, Seats, Target, TaskEvent,
+    TaskRecord, TaskState,
 };
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::ReasonCode;
@@ -86,7 +86,8 @@ fn an_end_counts_by_whose_fault_it_is() {
     for code in [ReasonCode::ExitNonzero, ReasonCode::Oom, ReasonCode::Cancelled, ReasonCode::OriginUnreachable] {
         assert_eq!(ended(closed(OTHER, Some(code))), [], "{code}");
     }
-    let cancel = Some(CancelMark { principal: "user".to_owned(), at: day(1) });
+    let cancel =
+        Some(CancelMark { by: Canceller { principal: "user".to_owned(), member: None, is_budget: false }, at: day(1) });
     assert_eq!(ended(CustodyRecord { cancel, ..closed(OTHER, Some(ReasonCode::RunLost)) }), []);
     assert_eq!(ended(closed(ME, None)), [], "a region does not score itself");
     let written = Epoch { counter: 2, member: MemberId(3) };
@@ -96,13 +97,10 @@ fn an_end_counts_by_whose_fault_it_is() {
 #[test]
 fn the_cause_of_an_end_refines_its_code() {
     let counted = |code, cause: Cause, fence| {
-        let mut task = Extensions::default();
-        cause.record_end(&mut task, fence);
-        let mut rows = RowExtensions::default();
-        rows.insert(Row::Task(TASK), task);
-
-        let records = [Record::Custody(Arc::new(closed(OTHER, Some(code))))];
-        Observer::new(ME, day(0)).observe_extended(day(1), &records, &rows, |_| None).pop().map(|it| it.kind)
+        let mut custody = closed(OTHER, Some(code));
+        custody.facts_mut().ended_cause = Some((fence, cause));
+        let records = [Record::Custody(Arc::new(custody))];
+        Observer::new(ME, day(0)).observe(day(1), &records, |_| None).pop().map(|it| it.kind)
     };
 
     for (code, cause, expected) in [
@@ -153,9 +151,14 @@ fn declining_counts_only_after_an_award() {
 
 #[test]
 fn a_start_is_measured_against_the_promise_and_excludes_the_transfer() {
+    let mut awarded = event(EventKind::Awarded, 0, None, "");
+    if let Record::Event(event) = &mut awarded {
+        event.facts.promised_start_ms = 2_400_000;
+    }
+
     let started = |staged, started| {
         observed(&[
-            event(EventKind::Awarded, 0, None, "promised to start in 2400000 ms"),
+            awarded.clone(),
             event(EventKind::Bound, 0, None, ""),
             event(EventKind::Staged, staged, None, ""),
             event(EventKind::Started, started, None, ""),

@@ -8,7 +8,7 @@ use crate::trace::number;
 use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_core::catalogue::Update;
 use consensus_core::negotiation::{
-    Action, Attempt, HostInput, Input, NegotiationConfig, Negotiator, Output, OwnPool, Record, Restrictions, RunNotice,
+    Action, Attempt, HostInput, Input, NegotiationConfig, Negotiator, OwnPool, Record, Restrictions, RunNotice,
     RunOrder, RunOutcome, Submission, TaskState,
 };
 use consensus_gang::judge;
@@ -64,10 +64,10 @@ impl Real {
     /// Carries out the negotiator's actions until it has none.
     fn settle(&mut self) {
         loop {
-            if let Some(output) = self.machine.poll_output() {
-                self.perform(output);
+            if let Some(action) = self.machine.poll_action() {
+                self.perform(action);
             } else if let Some((_, notice)) = self.machine.poll_notice() {
-                self.machine.handle_notice(self.now, ME, &notice);
+                self.machine.handle_notice(self.now, ME, notice);
             } else if self.listed_changes != self.machine.provider().changes() {
                 self.listed_changes = self.machine.provider().changes();
                 let listing = self.machine.listing(self.listed_changes, 30 * DAY_MS);
@@ -78,9 +78,9 @@ impl Real {
         }
     }
 
-    fn perform(&mut self, output: Output) {
+    fn perform(&mut self, action: Action) {
         let (machine, now) = (&mut self.machine, self.now);
-        match output.action {
+        match action {
             Action::Persist { id, records } => {
                 for record in records {
                     if let Record::Event(event) = record
@@ -92,7 +92,7 @@ impl Real {
                 machine.handle(now, Input::Persisted { up_to: id });
             }
             Action::Send { message, .. } => {
-                machine.handle_extended(now, Input::Message { from: ME, message }, output.extensions);
+                machine.handle(now, Input::Message { from: ME, message });
             }
             Action::Run { order: RunOrder::Start { attempt, .. }, .. } => {
                 let job = number(attempt.task);

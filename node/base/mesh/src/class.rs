@@ -99,7 +99,7 @@ impl StreamClass {
             Self::RaftLog => (2 * MIB, 512, 32 * MIB, 64),
             Self::RaftSnapshot => (2 * MIB, 16, 16 * MIB, 8),
             Self::Registry => (2 * MIB, 4096, 16 * MIB, 1024),
-            Self::Negotiation => (256 * KIB, 16_384, 16 * MIB, 4096),
+            Self::Negotiation => (MIB, 16_384, 16 * MIB, 4096),
             Self::Custody => (MIB, 16_384, 16 * MIB, 64),
             Self::RunEvents => (256 * KIB, 16_384, 16 * MIB, 4096),
             Self::Logs => (256 * KIB, 1024, 8 * MIB, 64),

@@ -371,8 +371,10 @@ tables! {
     RESTORE_REPORT = 0x91;
     /// Tombstones of removed tasks, for custodians that were offline.
     TASK_TOMBSTONES = b'G';
-    /// The extensions of tasks, events, decisions and leases.
+    /// Up to release 0.5.0, the tagged fields of tasks, events and leases. Only `node/migrate` reads them.
     ROW_EXTENSIONS = 0x80;
+    /// The servers that this provider keeps for the next run of each gang.
+    WAITING_GANGS = 0x82;
     /// The offers, acceptances and outcomes of bound runs, as their providers signed them.
     SIGNED_STATEMENTS = 0x81;
     /// The key of this region's pseudonyms, and the user behind each.

@@ -7,8 +7,7 @@ use crate::names::GuestKey;
 use adapter_contract::sync::lock;
 use consensus_base::time::Timestamp;
 use consensus_core::admission::{Guest, RunKind};
-use consensus_core::extension::{Extensions, tags};
-use consensus_core::negotiation::{Attempt, LeasePhase, LeaseRecord, Record, Restored, Row, RowExtensions, RunNotice};
+use consensus_core::negotiation::{Attempt, LeasePhase, LeaseRecord, Record, Restored, RunNotice};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use node_api::guests::GuestWork;
@@ -107,8 +106,8 @@ impl Trace {
         });
     }
 
-    fn note_lease(&self, lease: &LeaseRecord, extensions: &Extensions) {
-        let guest = Guest::of_lease(lease, extensions);
+    fn note_lease(&self, lease: &LeaseRecord) {
+        let guest = Guest::of_lease(lease);
         let run = (lease.attempt.task, lease.attempt.fence);
 
         match lease.phase {
@@ -117,9 +116,9 @@ impl Trace {
             LeasePhase::Ended => self.end(guest, run),
             LeasePhase::Bound | LeasePhase::Started => self.change(guest, run, |before| {
                 let started_at = before.map_or_else(now, |row| row.started_at);
-                let hosts = extensions.get(tags::LEASE_HOSTS).unwrap_or_default();
+                let hosts = lease.facts.hosts.clone();
                 let pool = lease.target.pool.to_string();
-                Some(TracedRun { kind: kind_of(extensions), pool, hosts, started_at, ended_at: None })
+                Some(TracedRun { kind: kind_of(lease), pool, hosts, started_at, ended_at: None })
             }),
         }
     }
@@ -188,33 +187,25 @@ impl Trace {
     }
 }
 
-fn kind_of(lease: &Extensions) -> GuestWork {
-    match lease.get(tags::RUN_PROFILE).map(|profile| profile.kind) {
-        Some(RunKind::Replica { .. }) => GuestWork::Replica,
-        Some(RunKind::Workspace) => GuestWork::Workspace,
-        Some(RunKind::Batch | RunKind::Snapshot) | None => GuestWork::Task,
+fn kind_of(lease: &LeaseRecord) -> GuestWork {
+    match lease.facts.profile.kind {
+        RunKind::Replica { .. } => GuestWork::Replica,
+        RunKind::Workspace => GuestWork::Workspace,
+        RunKind::Batch | RunKind::Snapshot => GuestWork::Task,
     }
 }
 
 impl RunObserver for Trace {
     fn restored(&self, restored: &Restored) {
-        self.restored_extended(restored, &RowExtensions::default());
-    }
-
-    fn restored_extended(&self, restored: &Restored, rows: &RowExtensions) {
         for lease in &restored.leases {
-            self.note_lease(lease, &rows.get(Row::Lease(lease.attempt)));
+            self.note_lease(lease);
         }
     }
 
     fn stored(&self, records: &[Record]) {
-        self.stored_extended(records, &RowExtensions::default());
-    }
-
-    fn stored_extended(&self, records: &[Record], rows: &RowExtensions) {
         for record in records {
             match record {
-                Record::Lease(lease) => self.note_lease(lease, &rows.of(record)),
+                Record::Lease(lease) => self.note_lease(lease),
                 // A run that its origin has replaced is settled without an end.
                 Record::LeaseSettled(attempt) => {
                     let run = (attempt.task, attempt.fence);

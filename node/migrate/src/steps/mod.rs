@@ -7,7 +7,9 @@
 //! - It also runs on a deposit of the escrow, which has only the tables of `node_storage::layout::ESCROWED`.
 //! - It must not hold a whole table in memory.
 //! - It deletes an old row only in the batch that writes what replaces it.
-//! - It fails only if the database does. A damaged row stays as it is.
+//! - It fails only if the database does, or if an intact row has a fact that it cannot convert. A damaged row stays as it is.
+
+mod tasks;
 
 use consensus_store::{RecordBatch, Records, StoreError};
 use node_storage::{Key, Table};
@@ -21,7 +23,7 @@ pub(crate) struct Step {
     pub run: fn(&Records) -> Result<(), StoreError>,
 }
 
-pub(crate) const STEPS: &[Step] = &[];
+pub(crate) const STEPS: &[Step] = &[Step { name: "tasks, leases and events", format: 6, run: tasks::run },];
 
 /// Runs those of `steps` that rows of `from_format` need.
 pub(crate) fn run(steps: &[Step], from_format: u32, records: &Records) -> Result<(), StoreError> {

@@ -13,9 +13,7 @@ use consensus_billing::period::Period;
 use consensus_billing::rental::{Rental, RentalPeriod};
 use consensus_billing::tariff::Tariffs;
 use consensus_billing::{Billing, Observation, SettleError};
-use consensus_core::negotiation::{
-    Attempt, CheckpointMark, LeaseRecord, Record, Restored, Row, RowExtensions, RunNotice,
-};
+use consensus_core::negotiation::{Attempt, CheckpointMark, LeaseRecord, Record, Restored, RunNotice};
 use cpi::ids::MemberId;
 pub(crate) use node_api::time::now;
 use node_api::time::read;
@@ -140,8 +138,8 @@ impl Inbox {
         self.append(|push| facts.for_each(|fact| push(Input::Noted(now(), fact))));
     }
 
-    fn note_product(&self, lease: &LeaseRecord, rows: &RowExtensions) {
-        if let Some(sold_as) = SoldAs::of_lease(lease, &rows.get(Row::Lease(lease.attempt))) {
+    fn note_product(&self, lease: &LeaseRecord) {
+        if let Some(sold_as) = SoldAs::of_lease(lease) {
             self.append(|push| push(Input::Sold(lease.attempt, sold_as)));
         }
     }
@@ -205,36 +203,27 @@ impl Inbox {
 
 impl RunObserver for Inbox {
     fn restored(&self, restored: &Restored) {
+        for lease in &restored.leases {
+            self.note_product(lease);
+        }
+
+        self.note(Fact::of_restart(restored));
         let at = now();
         self.append(|push| Observation::of_restart(self.me, restored, |seen| push(Input::Observed(at, seen))));
     }
 
     fn stored(&self, records: &[Record]) {
-        let at = now();
-        self.append(|push| Observation::of_records(self.me, records, |seen| push(Input::Observed(at, seen))));
-    }
-
-    fn restored_extended(&self, restored: &Restored, rows: &RowExtensions) {
-        for lease in &restored.leases {
-            self.note_product(lease, rows);
-        }
-
-        self.note(Fact::of_restart(restored, rows));
-        self.restored(restored);
-    }
-
-    fn stored_extended(&self, records: &[Record], rows: &RowExtensions) {
         for record in records {
             if let Record::Lease(lease) = record {
-                self.note_product(lease, rows);
+                self.note_product(lease);
             }
         }
 
-        self.note(Fact::of_records(records, rows));
+        self.note(Fact::of_records(records));
 
         let at = now();
         self.append(|push| {
-            Observation::of_extended_records(self.me, records, rows, |seen| push(Input::Observed(at, seen)));
+            Observation::of_records(self.me, records, |seen| push(Input::Observed(at, seen)));
         });
     }
 

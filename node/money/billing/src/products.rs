@@ -12,7 +12,6 @@ use consensus_billing::rental::is_volume;
 use consensus_billing::run::Side;
 use consensus_billing::store::key_bytes;
 use consensus_core::admission::{Admission, RunKind, RunProfile};
-use consensus_core::extension::{Extensions, tags};
 use consensus_core::negotiation::{LeasePhase, LeaseRecord, SpotHistory, SpotTerms};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::run::RunId;
@@ -44,10 +43,10 @@ fn product_of_kind(kind: RunKind) -> Product {
 }
 
 impl SoldAs {
-    /// `None` for a plain task. `extensions` are those of the task or of its lease.
-    fn of_run(kind: RunKind, extensions: &Extensions, spot: Option<SpotTerms>) -> Option<Self> {
+    /// `None` for a plain task.
+    fn of_run(kind: RunKind, is_booked: bool, spot: Option<SpotTerms>) -> Option<Self> {
         let product = match spot {
-            _ if extensions.get(tags::BOOKING).is_some() => Product::BookedRun,
+            _ if is_booked => Product::BookedRun,
             Some(_) => Product::Spot,
             None => product_of_kind(kind),
         };
@@ -55,27 +54,25 @@ impl SoldAs {
         (product != Product::Compute).then_some(Self { product, spot_discount_permille })
     }
 
-    /// At the provider. An ended lease no longer has its document.
-    pub fn of_lease(lease: &LeaseRecord, extensions: &Extensions) -> Option<Self> {
+    /// At the provider.
+    pub fn of_lease(lease: &LeaseRecord) -> Option<Self> {
         if matches!(lease.phase, LeasePhase::Accepted | LeasePhase::Ended) {
             return None;
         }
-        let kind = RunProfile::of_run(&lease.document, extensions).kind;
-        Self::of_run(kind, extensions, SpotTerms::of(extensions))
+        Self::of_run(lease.facts.profile.kind, lease.facts.booking.is_some(), lease.facts.spot)
     }
 
     fn of_purchase(store: &NodeStore, run: RunId) -> Option<Self> {
         let task = store.tasks.task(run.task).ok()??;
-        let extensions = store.tasks.records().task_extensions(run.task).ok()?;
 
         // The task records only the spot terms of its latest run.
         let spot = if task.custody.binding.as_ref().is_some_and(|binding| binding.fence == run.fence) {
-            SpotHistory::of(&extensions).terms
+            task.custody.facts.spot.terms
         } else {
             store.tasks.records().statements(run).ok()?.iter().rev().find_map(|statement| statement.spot_terms())
         };
-        let kind = RunKind::from(&Admission::of_task(&task.record, &extensions).kind);
-        Self::of_run(kind, &extensions, spot)
+        let kind = RunKind::from(&task.record.admission.kind);
+        Self::of_run(kind, task.custody.facts.booking.is_some(), spot)
     }
 
     /// What a receipt is for. Blocking.

@@ -9,7 +9,6 @@ use consensus_billing::observation::TaskFacts;
 use consensus_billing::receipt::BATCH_MAX;
 use consensus_billing::store::{ReadError, Row, Store, Table, Write, parse_key};
 use consensus_core::admission::Admission;
-use consensus_core::extension::tags;
 use consensus_core::negotiation::{Attempt, ChargedRun, RunTime};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, TaskId};
@@ -57,11 +56,10 @@ pub(crate) fn failed(error: impl ToString) -> ReadError {
 impl NodeStore {
     /// The time of a task's bound run, with what was added to it.
     fn run_time(&self, task: &TaskEntry) -> RunTime {
-        let extensions = self.tasks.records().task_extensions(task.record.task).unwrap_or_default();
-        let mut time = Admission::of_task(&task.record, &extensions).needs.run_time(&task.record.need);
+        let mut time = task.record.admission.needs.run_time(&task.record.need);
         let Some(binding) = task.custody.binding.as_ref().filter(|_| task.custody.end.is_none()) else { return time };
 
-        if let Some((_, limit_ms)) = extensions.get(tags::RUN_LIMIT).filter(|(fence, _)| *fence == binding.fence) {
+        if let Some(limit_ms) = task.custody.facts.raised_limit_ms(binding.fence) {
             time.limit_ms = limit_ms;
         }
         time

@@ -5,7 +5,7 @@ use consensus_credit::Observer;
 use cpi::ids::MemberId;
 use node_billing::evidence::enqueue;
 use node_supply::plugins::Plugins;
-use node_tasks::records::{ExtendedWriteHook, WriteHook};
+use node_tasks::records::WriteHook;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The part of credit that runs inside placement. It exists before placement starts, so that it misses no run.
@@ -22,16 +22,10 @@ impl EvidenceQueue {
 
     /// Adds the evidence in each of the negotiator's writes to that write.
     pub fn hook(self: &Arc<Self>) -> WriteHook {
-        let hook = self.extended_hook();
-        Arc::new(move |records, batch| hook(records, &Default::default(), batch))
-    }
-
-    /// Like [`Self::hook`], and reads the records' extensions.
-    pub fn extended_hook(self: &Arc<Self>) -> ExtendedWriteHook {
         let this = Arc::clone(self);
-        Arc::new(move |records, rows, batch| {
+        Arc::new(move |records, batch| {
             let partner_of = |pool: &str| this.plugins.stored().partners.get(pool).map(Into::into);
-            enqueue(batch, &this.observer().observe_extended(now(), records, rows, partner_of));
+            enqueue(batch, &this.observer().observe(now(), records, partner_of));
         })
     }
 

@@ -4,7 +4,6 @@
 use crate::{Provider, Streams};
 use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
 use adapter_contract::contract::{Adapter, RunKey};
-use consensus_core::extension::tags;
 use consensus_core::negotiation::{EventKind, TaskState};
 use cpi::ids::TaskId;
 use cpi::reason::Reason;
@@ -64,8 +63,8 @@ impl Streams {
             task.summary.started?
         };
 
-        let raised = self.tasks.records().task_extensions(id).ok()?.get(tags::RUN_LIMIT);
-        let limit_ms = raised.filter(|(run, _)| *run == fence).map_or(task.record.need.max_runtime_ms, |(_, ms)| ms);
+        let raised_ms = self.tasks.records().task_facts(id).ok()?.raised_limit_ms(fence);
+        let limit_ms = raised_ms.unwrap_or(task.record.need.max_runtime_ms);
         let elapsed_ms = node_api::time::now_ms().saturating_sub(started.0);
         Some(RunClock { limit_ms, left_ms: limit_ms.saturating_sub(elapsed_ms) })
     }

@@ -1,6 +1,6 @@
 //! Hooks through which other features follow leases and tasks without being able to affect them.
 
-use consensus_core::negotiation::{Attempt, CheckpointMark, Record, Restored, RowExtensions, RunNotice};
+use consensus_core::negotiation::{Attempt, CheckpointMark, Record, Restored, RunNotice};
 use cpi::ids::TaskId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,6 @@ pub trait RunObserver: Send + Sync {
     fn sent(&self, run: Attempt, bytes: u64);
     /// A report of this region's executor.
     fn reported(&self, run: Attempt, notice: &RunNotice);
-    /// Like [`Self::restored`], which it calls by default, with the extensions of the records.
-    fn restored_extended(&self, restored: &Restored, _rows: &RowExtensions) {
-        self.restored(restored);
-    }
-    /// Like [`Self::stored`], which it calls by default, with the extensions of the records.
-    fn stored_extended(&self, records: &[Record], _rows: &RowExtensions) {
-        self.stored(records);
-    }
     /// The custodians have saved a checkpoint of a run in this region. It may be repeated.
     fn saved(&self, _run: Attempt, _checkpoint: CheckpointMark) {}
     /// The buyer of a run in this region has agreed to pay for more bytes of its checkpoints.
@@ -47,14 +39,6 @@ impl RunObserver for Vec<Arc<dyn RunObserver>> {
 
     fn reported(&self, run: Attempt, notice: &RunNotice) {
         self.iter().for_each(|observer| observer.reported(run, notice));
-    }
-
-    fn restored_extended(&self, restored: &Restored, rows: &RowExtensions) {
-        self.iter().for_each(|observer| observer.restored_extended(restored, rows));
-    }
-
-    fn stored_extended(&self, records: &[Record], rows: &RowExtensions) {
-        self.iter().for_each(|observer| observer.stored_extended(records, rows));
     }
 
     fn saved(&self, run: Attempt, checkpoint: CheckpointMark) {

@@ -4,10 +4,10 @@ use crate::peers::MEMBER;
 use bytes::Bytes;
 use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_core::custody::{Binding, CustodyRecord, Durability};
-use consensus_core::extension::Extensions;
+use consensus_core::negotiation::TaskFacts;
 use consensus_core::negotiation::{
-    Action, Input, Need, NegotiationConfig, Negotiator, Record, Restored, RestoredTask, Row, RowExtensions, TaskRecord,
-    TaskState, read_document,
+    Action, Input, Need, NegotiationConfig, Negotiator, Record, Restored, RestoredTask, TaskRecord, TaskState,
+    read_document,
 };
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
@@ -26,7 +26,7 @@ pub(super) struct Holder {
 
 impl Holder {
     /// Resumes a task that was submitted an hour ago.
-    pub fn new(binding: Option<Binding>, extensions: Extensions) -> Self {
+    pub fn new(binding: Option<Binding>, facts: TaskFacts) -> Self {
         let now = Now { mono: Monotonic(0), wall: Timestamp(3_600_000) };
         let mut config = NegotiationConfig::default();
         config.custody.durability = Durability::Local;
@@ -50,10 +50,9 @@ impl Holder {
             custody.bind(binding).expect("the first binding");
             custody.state = TaskState::Running;
         }
+        custody.facts = facts.into();
         let tasks = vec![RestoredTask { record, events: custody.events, state: custody.state, custody }];
-        let mut rows = RowExtensions::default();
-        rows.insert(Row::Task(TASK), extensions);
-        negotiator.restore_extended(now, Restored { tasks, leases: Vec::new() }, &rows);
+        negotiator.restore(now, Restored { tasks, ..Restored::default() });
         let mut holder = Self { negotiator, now, end: None };
         holder.step(|negotiator, now| negotiator.handle(now, Input::Pools(Vec::new())));
         holder
@@ -62,8 +61,8 @@ impl Holder {
     /// Applies an input, and completes every write at once. The task never gets a second end.
     pub fn step(&mut self, input: impl FnOnce(&mut Negotiator, Now)) {
         input(&mut self.negotiator, self.now);
-        while let Some(output) = self.negotiator.poll_output() {
-            let Action::Persist { id, records } = output.action else { continue };
+        while let Some(action) = self.negotiator.poll_action() {
+            let Action::Persist { id, records } = action else { continue };
             for record in records {
                 if let Record::Custody(custody) = record
                     && let Some(end) = &custody.end

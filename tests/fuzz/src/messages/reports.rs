@@ -5,7 +5,6 @@ use crate::peers::{MEMBER, catalogue_rows, encode};
 use crate::{SEPARATOR, parts, tagged};
 use consensus_base::time::Monotonic;
 use consensus_core::catalogue::{Report, Subscriber, Update};
-use consensus_core::extension::Extensions;
 use cpi::ids::ContentDigest;
 use std::collections::BTreeMap;
 
@@ -51,7 +50,7 @@ pub(super) fn changes(input: &[u8]) -> bool {
     assert_eq!(fetch(&mut Subscriber::default(), 2, &entry, changed).1, update);
 
     let Some(update) = update else { return false };
-    let mut holder = Holder::new(None, Extensions::default());
+    let mut holder = Holder::new(None, Default::default());
     holder.step(|negotiator, now| negotiator.handle_catalogue(now, update));
     holder.wait(5_000);
     true

@@ -71,9 +71,9 @@ impl Net {
                         record.former.clone_from(&former);
                     });
                 }
-                Action::Cancel { task, principal } => {
+                Action::Cancel { task, by } => {
                     self.make(index, task, |record| {
-                        let mark = CancelMark { principal: principal.clone(), at: Timestamp(0) };
+                        let mark = CancelMark { by: principal.clone(), at: Timestamp(0) };
                         let _ = record.cancel(mark);
                     });
                 }

@@ -17,10 +17,10 @@ fn a_custodian_cancels_only_a_task_that_it_has_adopted() {
     let task = net.submit(0, 1, &[]);
     net.run_for(200);
     let other = net.custodians(0, task)[1];
-    let cancel = || Input::Cancel { task, principal: "somebody".into() };
+    let cancel = || Input::Cancel { task, by: somebody() };
     net.feed(other, cancel());
     // A faulty custodian forwards the request.
-    net.transmit(other, Net::member(0), Message::Cancel { task, principal: "somebody".into() });
+    net.transmit(other, Net::member(0), Message::Cancel { task, by: somebody() });
     net.run_for(200);
     assert_eq!(net.nodes[0].working[&task].cancel, None);
     net.crash(0);
@@ -80,4 +80,8 @@ fn a_list_that_the_origin_removes_is_forgotten() {
     allow(&mut net, &[]);
     net.run_for(10_000);
     assert!(net.nodes[1].disk.allowed.is_empty());
+}
+
+fn somebody() -> crate::negotiation::Canceller {
+    crate::negotiation::Canceller { principal: "somebody".into(), member: None, is_budget: false }
 }

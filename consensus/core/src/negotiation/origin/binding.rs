@@ -4,7 +4,6 @@ use super::Origin;
 use super::round::{AskStatus, Asked, Round};
 use super::task::{Bound, Phase};
 use crate::custody::Binding;
-use crate::extension::{Extensions, tags};
 use crate::negotiation::amount::elapsed_in_words;
 use crate::negotiation::charging::ChargingTerms;
 use crate::negotiation::decision::Answer;
@@ -18,17 +17,10 @@ use cpi::ids::{MemberId, TaskId};
 
 impl Origin {
     /// Handles an acceptance. The first valid one under the fence is bound; any other is released.
-    pub(crate) fn accepted(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        accepted: Accepted,
-        extensions: &Extensions,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn accepted(&mut self, now: Now, from: MemberId, accepted: Accepted, out: &mut Outbox) {
         let attempt = Attempt { task: accepted.task, fence: accepted.fence };
         let id = accepted.task;
-        let charging = ChargingTerms::of(extensions);
+        let charging = accepted.charging.clone();
         let egress_gib_micro_max = self.egress_gib_micro(from, &accepted.target.pool);
         let is_egress_agreed = charging.as_ref().is_none_or(|terms| {
             terms.egress_gib_micro() <= egress_gib_micro_max
@@ -75,12 +67,10 @@ impl Origin {
             out.send(from, Message::Release(attempt));
             return;
         }
-        if let Some(placement) = extensions.get(tags::LEASE_PLACEMENT) {
-            task.extensions.set(tags::LEASE_PLACEMENT, &placement);
-        }
+        task.custody.facts_mut().lease_placement.clone_from(&accepted.placement);
         task.begin_quoted(&accepted.currency, accepted.price_hour_micro, charging.as_ref());
         task.begin_charged(charging);
-        task.begin_spot(extensions);
+        task.begin_spot(accepted.spot);
         task.release_servers(out);
         task.shortage = None;
         let Phase::Placing(round) = &mut task.phase else { return };

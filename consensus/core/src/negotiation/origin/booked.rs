@@ -4,7 +4,6 @@
 
 use super::Origin;
 use super::task::Task;
-use crate::extension::tags;
 use crate::negotiation::booking::Booking;
 use crate::negotiation::cost::amount_in_words;
 use crate::negotiation::document::read_document;
@@ -39,12 +38,12 @@ fn pin_of(booking: &Booking) -> Pin {
 impl Task {
     /// The booking that it runs on.
     pub(super) fn booking(&self) -> Option<TaskId> {
-        self.extensions.get(tags::BOOKING)
+        self.custody.facts.booking
     }
 
     /// Whether its document names a booking.
     pub(super) fn is_booked(&self) -> bool {
-        self.extensions.get(tags::BOOKING_NAME).is_some()
+        self.admission.needs.booking.is_some()
     }
 }
 
@@ -87,12 +86,13 @@ impl Origin {
     /// Pins a task to the current booking of the name in its document. A custodian that has adopted it keeps the last.
     pub(super) fn follow_booking(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
-        let Some(name) = task.extensions.get(tags::BOOKING_NAME) else { return };
+        let Some(name) = task.admission.needs.booking.clone() else { return };
         let key = (self.projects.all[task.charge.project].name.clone(), name);
         if let Some(booking) = self.bought.all.get(&key).filter(|booking| task.booking() != Some(booking.id)) {
             let pin = pin_of(booking);
-            task.extensions.set(tags::BOOKING, &booking.id);
-            task.extensions.set(tags::PIN, &pin);
+            let facts = task.custody.facts_mut();
+            facts.booking = Some(booking.id);
+            facts.pin = Some(pin.clone());
             task.scores = Scores::Pinned(Box::new(pin));
         }
     }

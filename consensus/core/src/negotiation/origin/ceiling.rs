@@ -5,8 +5,6 @@
 use super::Origin;
 use super::task::{Phase, Task};
 use crate::admission::Quote;
-use crate::extension::tags;
-use crate::negotiation::cause::Canceller;
 use crate::negotiation::ceiling::{CeilingChange, MINOR_MICRO, Shortfall, TaskSpending};
 use crate::negotiation::charging::{ChargedRun, ChargingTerms, RunEnding};
 use crate::negotiation::cost::{amount_in_words, price_of};
@@ -15,6 +13,7 @@ use crate::negotiation::document::read_document;
 use crate::negotiation::event::{Actor, EventKind};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::negotiator::Negotiator;
+use crate::negotiation::notice::Notice;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::task_price::{ListPrice, TaskPrice};
 use consensus_base::time::Now;
@@ -53,7 +52,7 @@ impl Task {
     }
 
     fn charged_run(&self, fence: Fence) -> Option<ChargedRun> {
-        ChargedRun::all(&self.extensions).into_iter().find(|run| run.binding.fence == fence)
+        self.custody.facts.charged_run(fence).cloned()
     }
 
     /// What the quote leaves for another run. It is unlimited if the task's own budget is the lower limit.
@@ -181,7 +180,7 @@ impl Task {
 
     fn store_ceiling(&mut self) {
         if let Some(ceiling) = &self.ceiling {
-            self.extensions.set(tags::CEILING, &**ceiling);
+            self.custody.facts_mut().ceiling = Some((**ceiling).clone());
         }
     }
 
@@ -261,8 +260,7 @@ impl Origin {
         // A user's cancellation gives the results up. If a limit has stopped the run, its owner gets time to decide.
         let reason = Reason::new(ReasonCode::BudgetExceeded, shortfall.detail.clone());
         let is_given_up = task.custody.cancel.as_ref().is_some_and(|cancel| {
-            let is_by_budget = Canceller::of(&task.extensions, &cancel.principal).is_budget;
-            !is_by_budget || now.wall.0.saturating_sub(cancel.at.0) >= self.config.provider.result_ms_max
+            !cancel.by.is_budget || now.wall.0.saturating_sub(cancel.at.0) >= self.config.provider.result_ms_max
         });
         if is_given_up {
             task.set_shortfall(None);
@@ -360,7 +358,7 @@ impl Negotiator {
         if self.origin.has(task) {
             self.origin.change_ceiling(now, me, task, change, &mut self.out);
         } else if holder != me {
-            self.out.notify(holder, tags::CEILING_CHANGE, &(task, change));
+            self.out.notify(holder, Notice::Ceiling { task, change });
         }
         self.settle(now);
     }

@@ -2,8 +2,8 @@
 
 use super::Origin;
 use super::task::{Phase, Task};
-use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::charging::{ChargedRun, ChargingTerms, CheckpointMark, RunEnding};
+use crate::negotiation::message::Adopt;
 use crate::negotiation::message::{Attempt, Message, Offer};
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::outbox::Outbox;
@@ -12,7 +12,7 @@ use cpi::ids::{Fence, MemberId, TaskId};
 use smol_str::SmolStr;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Runs recorded with one task. With the largest terms, they still fit the extensions of a message.
+/// Runs recorded with one task. With the largest terms, they still fit a custody message.
 const RUNS_MAX: usize = 8;
 /// Pools of one region whose egress price is remembered.
 const POOLS_MAX: usize = 1_024;
@@ -52,12 +52,13 @@ pub(super) struct EgressPrices(
 );
 
 impl Origin {
-    pub(crate) fn note_egress_price(&mut self, from: MemberId, offer: &Offer, terms: Option<ChargingTerms>) {
+    pub(crate) fn note_egress_price(&mut self, from: MemberId, offer: &Offer) {
+        let terms = offer.charging.as_ref();
         if offer.quantity.chip_milli > 0 {
             let declared = self.egress_prices.1.entry(from).or_default();
             let class = (offer.target.pool.clone(), offer.target.class.clone());
             declared.remove(&class);
-            if terms.as_ref().is_some_and(ChargingTerms::has_declared_chips) {
+            if terms.is_some_and(ChargingTerms::has_declared_chips) {
                 if declared.len() == POOLS_MAX {
                     declared.pop_first();
                 }
@@ -108,25 +109,22 @@ impl Origin {
 
 impl Task {
     /// The adoption of a run, with the age of the task's cancellation if it has one. The run is not charged from then on.
-    pub(super) fn dated_adoption(&self, now: Now, fence: Fence) -> Extended<Message> {
-        let mut extensions = Extensions::default();
-        if let Some(cancel) = &self.custody.cancel {
-            extensions.set(tags::CANCELLED_MS_AGO, &now.wall.0.saturating_sub(cancel.at.0));
-        }
-        Extended::new(Message::Adopt(self.adoption(fence)), extensions)
+    pub(super) fn dated_adoption(&self, now: Now, fence: Fence) -> Message {
+        let cancelled_ms_ago = self.custody.cancel.as_ref().map_or(0, |cancel| now.wall.0.saturating_sub(cancel.at.0));
+        Message::Adopt(Adopt { cancelled_ms_ago, ..self.adoption(fence) })
     }
 
     /// Records the terms of the run that was just bound.
     pub(super) fn begin_charged(&mut self, terms: Option<ChargingTerms>) {
-        let Some((binding, terms)) = self.custody.binding.as_deref().zip(terms) else { return };
+        let Some((binding, terms)) = self.custody.binding.as_deref().cloned().zip(terms) else { return };
+        let facts = self.custody.facts_mut();
         if terms.charges_checkpoints {
-            self.extensions.set(tags::CHECKPOINT_EGRESS_RUN, &binding.fence);
+            facts.checkpoint_egress_run = Some(binding.fence);
         }
 
-        let mut runs = ChargedRun::all(&self.extensions);
-        runs.drain(..runs.len().saturating_sub(RUNS_MAX - 1));
-        runs.push(ChargedRun::new(binding.clone(), terms));
-        self.extensions.set(tags::CHARGED_RUNS, &runs);
+        let excess = facts.charged_runs.len().saturating_sub(RUNS_MAX - 1);
+        facts.charged_runs.drain(..excess);
+        facts.charged_runs.push(ChargedRun::new(binding, terms));
     }
 
     /// Records how a run ended, unless that is already known. The caller persists the task.
@@ -136,15 +134,13 @@ impl Task {
 
     /// Returns whether the record changed.
     fn change_charged(&mut self, fence: Fence, change: impl FnOnce(&mut ChargedRun)) -> bool {
-        let mut runs = ChargedRun::all(&self.extensions);
-        let Some(run) = runs.iter_mut().find(|run| run.binding.fence == fence) else { return false };
+        let Some(at) = self.custody.facts.charged_runs.iter().position(|run| run.binding.fence == fence) else {
+            return false;
+        };
+        let run = &mut self.custody.facts_mut().charged_runs[at];
         let before = (run.checkpoint, run.end);
         change(run);
-        let has_changed = before != (run.checkpoint, run.end);
-        if has_changed {
-            self.extensions.set(tags::CHARGED_RUNS, &runs);
-        }
-        has_changed
+        before != (run.checkpoint, run.end)
     }
 }
 

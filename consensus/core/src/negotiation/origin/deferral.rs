@@ -9,8 +9,8 @@ use super::spending::keep_targets;
 use super::starts::{Starts, WINDOW_MS, has_chips, slack_ms, units};
 use super::task::Phase;
 use super::{Due, Origin, ranking_request};
-use crate::extension::{Extensions, tags};
 use crate::negotiation::forecast::HOUR_MS;
+use crate::negotiation::notice::Notice;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::ranking::rank::Ranking;
 use consensus_base::time::{Monotonic, Now, Timestamp};
@@ -164,7 +164,7 @@ impl Origin {
         if has_changed || now.mono.since_ms(at) >= ANNOUNCE_MS.1 {
             self.deferrals.announced.insert(self.me, (own, now.mono));
             for (member, _) in self.directory.iter().filter(|(member, it)| **member != self.me && it.rtt_ms.is_some()) {
-                out.notify(*member, tags::DEFERRED_WORK, &own);
+                out.notify(*member, Notice::DeferredWork(own));
             }
         }
         if !self.deferrals.tasks.is_empty() {
@@ -172,9 +172,9 @@ impl Origin {
         }
     }
 
-    /// Records another origin's backlog, if the notice has one.
-    pub(in crate::negotiation) fn note_backlog(&mut self, now: Now, from: MemberId, notice: &Extensions) {
-        if let Some(backlog) = notice.get(tags::DEFERRED_WORK).filter(|_| self.directory.get(from).is_some()) {
+    /// Records another origin's backlog.
+    pub(in crate::negotiation) fn note_backlog(&mut self, now: Now, from: MemberId, backlog: [u64; 2]) {
+        if self.directory.get(from).is_some() {
             self.deferrals.announced.insert(from, (backlog, now.mono));
         }
     }

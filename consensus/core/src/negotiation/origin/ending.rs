@@ -3,8 +3,6 @@
 use super::task::{Bound, Phase, Task};
 use super::{Due, Origin};
 use crate::custody::{CancelMark, EndMark};
-use crate::extension::tags;
-use crate::legacy;
 use crate::negotiation::cause::Canceller;
 use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::message::{Attempt, Message};
@@ -17,7 +15,7 @@ use cpi::reason::{Reason, ReasonCode};
 impl Task {
     /// The reason of a task that was cancelled or has expired. It names the budget, if one stopped the task.
     pub(super) fn stop_reason(&self) -> Reason {
-        match self.custody.cancel.as_ref().map(|cancel| Canceller::of(&self.extensions, &cancel.principal)) {
+        match self.custody.cancel.as_ref().map(|cancel| &cancel.by) {
             _ if self.expired => ReasonCode::DeadlinePassed.into(),
             Some(Canceller { principal: budget, is_budget: true, .. }) => {
                 Reason::new(ReasonCode::Cancelled, format!("the {budget} is used up"))
@@ -32,13 +30,10 @@ impl Origin {
     pub(crate) fn cancel(&mut self, now: Now, id: TaskId, by: Canceller, out: &mut Outbox) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let asked_before = task.custody.cancel.is_some();
-        if task.custody.cancel(CancelMark { principal: legacy::principal_of(&by), at: now.wall }).is_err()
-            || asked_before
-        {
+        if task.custody.cancel(CancelMark { by: by.clone(), at: now.wall }).is_err() || asked_before {
             return;
         }
         let state = task.state;
-        task.extensions.set(tags::CANCELLER, &by);
         let (actor, member) = (Actor::Principal(by.principal), by.member);
         task.record_event(
             now,

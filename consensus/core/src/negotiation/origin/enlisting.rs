@@ -9,10 +9,10 @@ use super::prediction::Kinship;
 use super::projects::{Projects, size_range};
 use super::queueing::places;
 use super::task::{Phase, Task};
-use crate::extension::{Extended, tags};
 use crate::negotiation::counter::Counter;
 use crate::negotiation::features::ask_message;
 use crate::negotiation::message::{Ask, AskMode, Limits, Message};
+use crate::negotiation::notice::Notice;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::queueing::{Called, QueueTerms};
 use crate::negotiation::share::cost;
@@ -125,14 +125,6 @@ impl Task {
     }
 }
 
-impl QueueTerms {
-    /// Sends an ask, with these terms.
-    pub(super) fn send(&self, to: MemberId, mut ask: Extended<Message>, out: &mut Outbox) {
-        ask.extensions.set(tags::QUEUE_TERMS, self);
-        out.send(to, ask);
-    }
-}
-
 impl Origin {
     /// Lists a task in the regions that are `full`, or renews its listings.
     pub(super) fn enlist(&mut self, now: Now, id: TaskId, full: &[MemberId], out: &mut Outbox) {
@@ -194,7 +186,7 @@ impl Origin {
                 custodians: Vec::new(),
             };
             let terms = QueueTerms { listed_ms, reserves, ..task.queue_terms(now.mono, &self.projects) };
-            terms.send(member, ask_message(ask, &task.profile()), out);
+            out.send(member, ask_message(ask, &task.profile(), task.admission.min_release, Some(terms)));
             self.stats.asks += 1;
             task.inquired = Some(now.mono);
             let start = before.and_then(|listing| listing.start);
@@ -209,7 +201,7 @@ impl Origin {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let Some(work) = task.queue.work.take() else { return };
         for listing in std::mem::take(&mut task.queue.listings) {
-            out.notify(listing.member, tags::WITHDRAWN, &id);
+            out.notify(listing.member, Notice::Withdrawn(id));
         }
         let keys = task.keys(work);
         let Some(orders) = self.waitlists.0.get_mut(&task.charge.project) else { return };
@@ -232,7 +224,7 @@ impl Origin {
         let rank = match task.map(|task| (&task.phase, task.rank(), task.queue.work)) {
             Some((Phase::Waiting | Phase::Ready, rank, Some(_))) => rank,
             Some((Phase::Placing(_), ..)) => return,
-            _ => return out.notify(from, tags::WITHDRAWN, &called.task),
+            _ => return out.notify(from, Notice::Withdrawn(called.task)),
         };
         let Some(region) = self.directory.get_mut(from) else { return };
         region.update(&[called.status]);

@@ -5,7 +5,6 @@
 
 use super::funding::Payer;
 use super::task::Phase;
-use crate::extension::tags;
 use crate::negotiation::cost::{RunTime, amount_in_words, price_of};
 use crate::negotiation::event::{Actor, EventKind};
 use crate::negotiation::message::Attempt;
@@ -30,8 +29,8 @@ impl Negotiator {
             return Err(reason);
         }
 
-        let raised = task.extensions.get(tags::RUN_LIMIT).filter(|(fence, _)| *fence == run.fence);
-        let added_ms = limit_ms.saturating_sub(raised.map_or(task.time.limit_ms, |(_, ms)| ms));
+        let raised = task.custody.facts.raised_limit_ms(run.fence);
+        let added_ms = limit_ms.saturating_sub(raised.unwrap_or(task.time.limit_ms));
         let needed = price_of(binding.price_hour_micro, added_ms);
         let Some(left) = project.funds.get(binding.currency.as_str()).filter(|left| **left < needed) else {
             return Ok(());
@@ -53,9 +52,9 @@ impl Negotiator {
 
         let provider = bound.provider;
         let detail = format!("{user} raised the run's time limit to {}", DurationText { ms: limit_ms });
-        let raised = task.extensions.get(tags::RUN_LIMIT).filter(|(fence, _)| *fence == run.fence);
-        task.extend_quote(raised.map_or(task.time.limit_ms, |(_, ms)| ms), limit_ms);
-        task.extensions.set(tags::RUN_LIMIT, &(run.fence, limit_ms));
+        let raised = task.custody.facts.raised_limit_ms(run.fence);
+        task.extend_quote(raised.unwrap_or(task.time.limit_ms), limit_ms);
+        task.custody.facts_mut().raised_limit = Some((run.fence, limit_ms));
         task.record_event(
             now,
             Actor::Provider(provider),

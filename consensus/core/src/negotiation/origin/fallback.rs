@@ -6,7 +6,6 @@
 
 use super::Origin;
 use super::task::{Bound, Task};
-use crate::extension::{Extensions, tags};
 use crate::negotiation::continuation::DEFAULT_RETRY_AFTER_MS;
 use crate::negotiation::event::{Actor, EventKind};
 use crate::negotiation::message::Attempt;
@@ -53,34 +52,23 @@ pub struct Fallback {
     pub failure: Option<Reason>,
 }
 
-impl Fallback {
-    fn of(extensions: &Extensions) -> Option<Self> {
-        extensions.get(tags::FALLBACK).flatten()
-    }
-
-    /// The fallback that the task with these extensions has made.
-    pub fn chosen(extensions: &Extensions) -> Option<Self> {
-        Self::of(extensions).filter(|fallback| fallback.failure.is_some())
-    }
-}
-
 impl Task {
     /// The fallback that is still open to the run under `fence`.
     fn open_fallback(&self, fence: Fence) -> Option<Fallback> {
-        Fallback::of(&self.extensions).filter(|fallback| fallback.run == fence && fallback.failure.is_none())
+        self.custody.facts.fallback.clone().filter(|fallback| fallback.run == fence && fallback.failure.is_none())
     }
 
     /// The failure because of which the task has fallen back, until its next run is bound.
     pub(super) fn failure_before_fallback(&self) -> Option<Reason> {
-        let is_pending = self.extensions.get(tags::FALLBACK_AFTER_RUNS) == Some(self.custody.runs);
-        Fallback::of(&self.extensions).filter(|_| is_pending)?.failure
+        let is_pending = self.custody.facts.fallback_after_runs == Some(self.custody.runs);
+        self.custody.facts.fallback.clone().filter(|_| is_pending)?.failure
     }
 
     /// Cancels the fallback of a run whose checkpoint of time `at` has new work. Returns whether it did.
     pub(super) fn note_progress(&mut self, fence: Fence, at: Timestamp) -> bool {
         let has_progressed = self.open_fallback(fence).is_some_and(|fallback| fallback.at != at);
         if has_progressed {
-            self.extensions.set(tags::FALLBACK, &None);
+            self.custody.facts_mut().fallback = None;
         }
         has_progressed
     }
@@ -110,9 +98,9 @@ impl Task {
             fallback.sequence
         );
 
-        self.extensions.set(tags::FALLBACK, &Some(fallback));
+        self.custody.facts_mut().fallback = Some(fallback);
         self.record_event(now, Actor::Origin(me), EventKind::Collected, self.state, None, None, None, detail);
-        self.extensions.set(tags::FALLBACK_AFTER_RUNS, &self.custody.runs);
+        self.custody.facts_mut().fallback_after_runs = Some(self.custody.runs);
     }
 }
 
@@ -129,8 +117,8 @@ impl Origin {
         let is_bound = task.bound().is_some_and(|bound| bound.fence == run.fence);
 
         // A task falls back only once.
-        if is_bound && Fallback::chosen(&task.extensions).is_none() {
-            task.extensions.set(tags::FALLBACK, &Some(fallback));
+        if is_bound && task.custody.facts.chosen_fallback().is_none() {
+            task.custody.facts_mut().fallback = Some(fallback);
             out.persist(task.take_records());
         }
     }

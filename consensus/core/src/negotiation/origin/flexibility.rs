@@ -9,7 +9,6 @@ use super::placing::ranked;
 use super::queueing::is_full;
 use super::task::Task;
 use crate::admission::TaskNeeds;
-use crate::extension::{Extensions, tags};
 use crate::negotiation::cause::Cause;
 use crate::negotiation::cost::RunTime;
 use crate::negotiation::document::{edit_document, read_document};
@@ -124,38 +123,35 @@ impl Task {
     pub(super) fn hide_flexibility(&mut self) {
         if self.flexibility.is_some() {
             self.document = for_provider(&self.document, self.is_spot());
-            self.set_spot(self.is_spot() || SpotHistory::of(&self.extensions).terms.is_some());
+            self.set_spot(self.is_spot() || self.custody.facts.spot.terms.is_some());
         }
     }
 
     /// When a task with `capacity: auto` must stop waiting for spot capacity.
     pub(super) fn spot_until(&self) -> Option<Monotonic> {
         let flexibility = self.flexibility.as_ref().filter(|it| it.capacity == CapacityKind::Auto)?;
-        let needs_ms = flexibility.spot_needs_ms(&self.need, self.time, SpotHistory::of(&self.extensions).saved_ms);
+        let needs_ms = flexibility.spot_needs_ms(&self.need, self.time, self.custody.facts.spot.saved_ms);
         Some(Monotonic(self.deadline_at?.0.saturating_sub(needs_ms)))
     }
 
     /// Records the spot terms in the acceptance that was just bound. They count only if the task asked for them.
-    pub(super) fn begin_spot(&mut self, acceptance: &Extensions) {
+    pub(super) fn begin_spot(&mut self, offered: Option<SpotTerms>) {
         let Some(flexibility) = &mut self.flexibility else { return };
         flexibility.has_tried_spot = false;
-        let (terms, history) =
-            (SpotTerms::of(acceptance).filter(|_| self.is_spot()), SpotHistory::of(&self.extensions));
-        if terms != history.terms {
-            self.extensions.set(tags::SPOT_HISTORY, &SpotHistory { terms, ..history });
-        }
+        let terms = offered.filter(|_| self.is_spot());
+        self.custody.facts_mut().spot.terms = terms;
     }
 
     /// The cause of its bound run's end. To take back capacity that was not sold as spot is an eviction.
     pub(super) fn accepted_cause(&self, reported: Cause) -> Cause {
-        let is_agreed = || SpotHistory::of(&self.extensions).terms.is_some();
+        let is_agreed = || self.custody.facts.spot.terms.is_some();
         if reported == Cause::Preemption && !is_agreed() { Cause::Eviction } else { reported }
     }
 
     /// Records a preemption, which uses no attempt. Each `max_runtime` of preempted running time counts as one
     /// interruption, so the most that a task costs is the same as with guaranteed capacity.
     pub(super) fn count_preemption(&mut self, fence: Fence, wall_ms: u64, saved_ms: u64) {
-        let mut history = SpotHistory::of(&self.extensions);
+        let mut history = self.custody.facts.spot;
         let runs_worth = |ms: u64| ms.div_ceil(self.need.max_runtime_ms.max(1));
         let before = runs_worth(history.preempted_ms);
         history.preempted_ms = history.preempted_ms.saturating_add(wall_ms);
@@ -167,7 +163,7 @@ impl Task {
         } else {
             history.exempt = history.exempt.saturating_add(1);
         }
-        self.extensions.set(tags::SPOT_HISTORY, &history);
+        self.custody.facts_mut().spot = history;
     }
 }
 

@@ -1,6 +1,5 @@
 //! Keeps the digest of a task's image from its first run, so that a tag that moves does not change the task.
 
-use crate::extension::tags;
 use crate::negotiation::message::Attempt;
 use crate::negotiation::negotiator::Negotiator;
 use consensus_base::time::Now;
@@ -18,12 +17,10 @@ impl Negotiator {
         found: Option<String>,
     ) -> Option<Option<String>> {
         let task = self.origin.tasks.get_mut(&run.task).filter(|task| task.is_bound_to(from, &run))?;
-        let mut pins = task.extensions.get(tags::IMAGE_PINS).unwrap_or_default();
-        let earlier = pins.get(&image).cloned();
+        let earlier = task.custody.facts.image_pins.get(&image).cloned();
 
         if let Some(digest) = found.filter(|_| earlier.is_none()) {
-            pins.insert(image, digest);
-            task.extensions.set(tags::IMAGE_PINS, &pins);
+            task.custody.facts_mut().image_pins.insert(image, digest);
             self.out.persist(task.take_records());
             self.settle(now);
         }

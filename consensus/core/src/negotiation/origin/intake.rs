@@ -8,7 +8,6 @@ use super::task::{Bound, Phase, Task};
 use super::{Due, Origin};
 use crate::admission::Admission;
 use crate::custody::CustodyRecord;
-use crate::extension::{Extensions, tags};
 use crate::negotiation::action::Action;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::ceiling::Ceiling;
@@ -18,7 +17,6 @@ use crate::negotiation::input::Submission;
 use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::{Record, RestoredTask, TaskRecord, UnreadableTaskError};
-use crate::negotiation::rows::RowExtensions;
 use consensus_base::time::Now;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
@@ -34,7 +32,6 @@ impl Origin {
         mut submission: Submission,
         admission: Admission,
         custodians: Vec<MemberId>,
-        mut extensions: Extensions,
         out: &mut Outbox,
     ) {
         let id = submission.task;
@@ -54,11 +51,11 @@ impl Origin {
             Some(Reason::new(ReasonCode::InvalidTask, "the task already exists"))
         } else {
             let (project, booking) =
-                (super::projects::project_of(&submission.principal), extensions.get(tags::BOOKING_NAME));
+                (super::projects::project_of(&submission.principal), admission.needs.booking.as_ref());
             let is_booked = booking.is_some();
             let of_start = flexibility.as_ref().and_then(|it| it.refusal(&submission, is_booked));
             of_start
-                .or_else(|| self.booking_refusal(project, &booking?, &submission.document))
+                .or_else(|| self.booking_refusal(project, booking?, &submission.document))
                 .or_else(|| self.quota_refusal(&submission, is_booked))
         };
         if let Some(reason) = refusal {
@@ -71,14 +68,16 @@ impl Origin {
                 return;
             }
             // The plan of a task on a booking holds nothing, and the booking decides its place and price.
-            Some(Ok(plan)) => extensions.get(tags::BOOKING_NAME).is_none().then_some(plan),
+            Some(Ok(plan)) => admission.needs.booking.is_none().then_some(plan),
             None => None,
         };
         self.directory.demand_mut().count(&submission.need);
         crate::negotiation::volumes::pin(&mut submission.scores, &admission.needs);
-        if let Some(pin) = submission.scores.pin() {
-            extensions.set(tags::PIN, pin);
-        }
+        submission.wishes.min_release = admission.min_release;
+        let mut custody = CustodyRecord::submitted(id, custodians, self.me);
+        custody.facts_mut().pin = submission.scores.pin().cloned();
+
+        let ceiling = Ceiling::of(id, &admission, &custody.facts).map(Box::new);
         let need_digest = submission.need.digest();
         let queue = self.queued(&submission.principal, &submission.document, &submission.need, 0);
         let mut task = Box::new(Task {
@@ -86,7 +85,7 @@ impl Origin {
             need_digest,
             sizing,
             deadline_at: submission.deadline_ms.map(|ms| now.mono.plus_ms(ms)),
-            custody: CustodyRecord::submitted(id, custodians, self.me),
+            custody,
             events: 0,
             events_written: 0,
             state: TaskState::Pending,
@@ -95,7 +94,6 @@ impl Origin {
             compare: BTreeSet::new(),
             phase: Phase::Ready,
             unwritten: Vec::new(),
-            unwritten_extensions: RowExtensions::default(),
             cause: Cause::Other,
             overdue: None,
             unrecorded_fence: None,
@@ -117,7 +115,7 @@ impl Origin {
             stopped_by: None,
             time: admission.needs.run_time(&submission.need),
             spent: (0, false),
-            ceiling: Ceiling::of(id, &admission, &extensions).map(Box::new),
+            ceiling,
             ceiling_watch: Default::default(),
             need: submission.need,
             wishes: submission.wishes,
@@ -127,7 +125,6 @@ impl Origin {
             admission,
             activity: (0, now.mono),
             retry: submission.retry,
-            extensions,
         });
         let record = TaskRecord {
             task: id,
@@ -136,6 +133,8 @@ impl Origin {
             document: task.document.clone(),
             need: task.need.clone(),
             submitted: now.wall,
+            admission: task.admission.clone(),
+            proof: submission.proof,
         };
         task.unwritten.push(Record::Task(Arc::new(record)));
         task.hide_flexibility();
@@ -182,19 +181,13 @@ impl Origin {
     /// history notes that.
     ///
     /// If the document is unreadable, a bound run still continues to its end, but a task that needs placing fails.
-    pub fn restore(
-        &mut self,
-        now: Now,
-        task: RestoredTask,
-        from: Option<MemberId>,
-        extensions: Extensions,
-        out: &mut Outbox,
-    ) {
+    pub fn restore(&mut self, now: Now, task: RestoredTask, from: Option<MemberId>, out: &mut Outbox) {
         let detail = from.map_or_else(String::new, |from| {
             format!("{} managed this task until now; its last events may be missing", self.directory.name(from))
         });
         let RestoredTask { record, custody, events, state } = task;
-        let admission = Admission::of_task(&record, &extensions);
+        let admission = record.admission.clone();
+        let facts = Arc::clone(&custody.facts);
         let read = record.read();
         let unreadable = read.as_ref().err().map(|error| Reason::new(ReasonCode::InvalidTask, describe_error(error)));
         let (deadline, retry, preferences) = match read {
@@ -212,11 +205,11 @@ impl Origin {
             sizing: Sizing::of(&record.need, &record.document),
             time: admission.needs.run_time(&record.need),
             spent: (0, false),
-            ceiling: Ceiling::of(id, &admission, &extensions).map(Box::new),
+            ceiling: Ceiling::of(id, &admission, &facts).map(Box::new),
             ceiling_watch: Default::default(),
             need: record.need,
             need_digest,
-            wishes: preferences,
+            wishes: Preferences { min_release: admission.min_release, ..preferences },
             features: admission.needs.features,
             flexibility: Flexibility::read(&admission.needs, &record.document, record.submitted),
             admission,
@@ -233,15 +226,14 @@ impl Origin {
             compare: BTreeSet::new(),
             phase: Phase::Ready,
             unwritten: Vec::new(),
-            unwritten_extensions: RowExtensions::default(),
             cause: Cause::Other,
             overdue: None,
             unrecorded_fence: None,
             expired: false,
             last_failure: None,
             displaced: false,
-            failed_at: extensions.get(tags::FAILED_REGIONS).unwrap_or_default(),
-            evictions: extensions.get(tags::EVICTIONS).unwrap_or_default(),
+            failed_at: facts.failed_regions.clone(),
+            evictions: facts.evictions,
             shortage: None,
             sought: None,
             custodians_changed: false,
@@ -249,11 +241,10 @@ impl Origin {
             counted_at: None,
             inquired: None,
             promised: None,
-            scores: extensions.get(tags::PIN).map_or(Scores::NotAsked, |pin| Scores::Pinned(Box::new(pin))),
+            scores: facts.pin.clone().map_or(Scores::NotAsked, |pin| Scores::Pinned(Box::new(pin))),
             charge,
             queued: now.mono,
             stopped_by: None,
-            extensions,
         });
         task.hide_flexibility();
         if task.history().used_ms > 0 {

@@ -3,8 +3,8 @@
 //! The events have kinds that release 0.1.0 can read.
 
 use super::Origin;
-use crate::extension::tags;
 use crate::negotiation::event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent};
+use crate::negotiation::facts::EventFacts;
 use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
 use consensus_base::time::Now;
@@ -39,7 +39,7 @@ impl Origin {
         out: &mut Outbox,
     ) {
         let Some(task) = self.tasks.get_mut(&run.task).filter(|task| task.is_bound_to(from, &run)) else { return };
-        let is_shown = task.extensions.get(tags::STALLED_RUN).flatten().is_some_and(|(fence, _)| fence == run.fence);
+        let is_shown = task.custody.facts.stall_warning(run.fence).is_some();
         if is_shown == warning.is_some() {
             return;
         }
@@ -47,9 +47,9 @@ impl Origin {
         let stalled = warning.as_ref().map(|text| (run.fence, text.chars().take(DETAIL_CHARS_MAX).collect::<String>()));
         let detail = warning.unwrap_or_else(|| "the run is logging or saving again".to_owned());
         let state = task.state;
-        task.extensions.set(tags::STALLED_RUN, &stalled);
+        task.custody.facts_mut().stalled_run = stalled;
         task.record_event(now, Actor::Provider(from), EventKind::Waiting, state, None, Some(from), None, detail);
-        task.tag_event(tags::STALLED_RUN, &stalled);
+        task.describe_event(EventFacts { is_about_stall: true, ..EventFacts::default() });
         out.persist(task.take_records());
     }
 

@@ -5,20 +5,20 @@ use super::funding::Payer;
 use super::projects::class_at;
 use super::round::AskStatus;
 use super::task::{Phase, Task};
-use crate::extension::tags;
-use crate::legacy::wording::promise_detail;
 use crate::negotiation::amount::price_in_words;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::cost::RunTime;
 use crate::negotiation::counter::{Counter, Line, ROUNDS_MAX, Side};
 use crate::negotiation::decision::Answer;
 use crate::negotiation::event::{Actor, EventKind, TaskState};
-use crate::negotiation::features::{ask_message, award_message};
+use crate::negotiation::facts::EventFacts;
+use crate::negotiation::features::ask_message;
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer, TARGETS_MAX};
 use crate::negotiation::need::Preferences;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::ranking::lead_time::with_lead_time;
 use crate::negotiation::ranking::score::{offered, weighted, weights_for};
+use crate::negotiation::wording::promise_detail;
 use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::ReasonCode;
@@ -111,6 +111,8 @@ impl Origin {
         asked.at = now.mono;
         let target = offer.target.clone();
         let award = Award {
+            profile: task.profile(),
+            min_release: task.admission.min_release,
             task: id,
             fence: offer.fence,
             offer: offer.offer,
@@ -132,10 +134,8 @@ impl Origin {
             Some(target),
             promise_detail(offer.start_in_ms),
         );
-        if offer.start_in_ms > 0 {
-            task.tag_event(tags::PROMISED_START_MS, &offer.start_in_ms);
-        }
-        out.send(member, award_message(award, &task.profile()));
+        task.describe_event(EventFacts { promised_start_ms: offer.start_in_ms, ..EventFacts::default() });
+        out.send(member, Message::Award(Box::new(award)));
         let timeout_ms = self.directory.get(member).map_or(0, |r| r.answers.timeout_ms(r.rtt_ms));
         let ms = timeout_ms.clamp(self.config.ask_deadline_ms_min, self.config.ask_deadline_ms_max);
         self.arm_round(now, id, ms + self.config.award_grace_ms);
@@ -306,7 +306,8 @@ impl Origin {
             asked.limit = limit;
         }
         self.stats.asks += 1;
-        task.queue_terms(now.mono, &self.projects).send(member, ask_message(ask, &task.profile()), out);
+        let terms = task.queue_terms(now.mono, &self.projects);
+        out.send(member, ask_message(ask, &task.profile(), task.admission.min_release, Some(terms)));
         let grace = if mode == AskMode::CommitIf { self.config.award_grace_ms } else { 0 };
         self.arm_round(now, id, ttl_ms + grace);
         true

@@ -3,7 +3,6 @@
 
 use super::Origin;
 use super::task::{Phase, Task};
-use crate::extension::tags;
 use crate::negotiation::amount::elapsed_in_words;
 use crate::negotiation::event::{Actor, EventKind};
 use crate::negotiation::message::{Attempt, Message};
@@ -78,7 +77,7 @@ impl Origin {
             let fence = bound.fence;
             runs.push(Attempt { task: *id, fence });
             if task.planned_stop() != Some(stop) {
-                task.extensions.set(tags::PROVIDER_STOP, &Some((fence, stop)));
+                task.custody.facts_mut().provider_stop = Some((fence, stop));
                 out.persist(task.take_records());
             }
         }
@@ -153,7 +152,7 @@ impl Origin {
 impl Task {
     /// The stop that the bound run's provider has announced, until it is back.
     fn planned_stop(&self) -> Option<PlannedStop> {
-        let (fence, stop) = self.extensions.get(tags::PROVIDER_STOP)??;
+        let (fence, stop) = self.custody.facts.provider_stop?;
         (self.bound()?.fence == fence).then_some(stop)
     }
 
@@ -161,7 +160,7 @@ impl Task {
     pub(super) fn end_outage(&mut self, now: Now, provider: MemberId, incarnation: u64, out: &mut Outbox) {
         let is_back = self.planned_stop().is_some_and(|stop| stop.incarnation != incarnation);
         if is_back {
-            self.extensions.set(tags::PROVIDER_STOP, &None);
+            self.custody.facts_mut().provider_stop = None;
         }
         let was_shown = matches!(self.phase, Phase::Bound(_))
             && self.shown.take_if(|code| *code == ReasonCode::PeerUnreachable).is_some();

@@ -264,7 +264,7 @@ impl Origin {
             let status = AskStatus::Waiting;
             round.asked.insert(member, Asked { at: now.mono, mode, status, taken, round: 1, limit });
             self.stats.asks += 1;
-            terms.send(member, ask_message(ask, &profile), out);
+            out.send(member, ask_message(ask, &profile, task.admission.min_release, Some(terms)));
         }
         task.counts_at(members.first().copied(), &mut self.directory);
         let detail = if mode == AskMode::CommitIf {

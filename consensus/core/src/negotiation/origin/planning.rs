@@ -11,12 +11,11 @@ use super::starts::add_carbon_price;
 use super::task::Phase;
 use super::{Due, Origin};
 use crate::admission::{Guest, RunKind, RunProfile, TaskNeeds};
-use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::Action;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::decision::{Answer, Clause, Ranked, Refused};
 use crate::negotiation::document::read_document;
-use crate::negotiation::features::{ask_message, award_message};
+use crate::negotiation::features::ask_message;
 use crate::negotiation::input::{PlanRequest, Submission};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
 use crate::negotiation::outbox::Outbox;
@@ -27,7 +26,6 @@ use crate::negotiation::ranking::rank::rank_with;
 use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::ranking::score::{offered, weighted, weights_for};
 use crate::negotiation::region::Region;
-use crate::negotiation::rows::Output;
 use consensus_base::time::Now;
 use cpi::ids::{Epoch, Fence, MemberId, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -108,15 +106,13 @@ impl Origin {
                 // Sent first, so that the reply arrives before the offer whose score it affects.
                 out.send(candidate.member, seek(Attempt { task: TaskId(id.0), fence }, &request.wishes));
             }
-            let mut ask = ask(&request, &profile, candidate, fence, AskMode::Quote);
-            if booking.is_some() {
-                let stop_ms = needs.stop_ms;
-                ask.extensions.set(
-                    tags::QUEUE_TERMS,
-                    &QueueTerms { project: u32::MAX, booking, stop_ms, ..QueueTerms::default() },
-                );
-            }
-            out.send(candidate.member, ask);
+            let queue = booking.map(|_| QueueTerms {
+                project: u32::MAX,
+                booking,
+                stop_ms: needs.stop_ms,
+                ..QueueTerms::default()
+            });
+            out.send(candidate.member, ask(&request, &profile, candidate, fence, AskMode::Quote, queue));
             waiting.insert(candidate.member, now.mono);
             let region = self.directory.get(candidate.member);
             timeout_ms = timeout_ms.max(region.map_or(0, |r| r.answers.timeout_ms(r.rtt_ms)));
@@ -289,12 +285,12 @@ impl Origin {
             document: plan.request.document.clone(),
             offers: plan.offers.clone(),
             refusals: plan.refusals.clone(),
+            causes: plan.causes.clone(),
             unasked: plan.unasked,
             choice,
             took_ms: now.mono.since_ms(plan.started),
         };
-        let extensions = Extensions::of(tags::DECLINE_CAUSES, &plan.causes);
-        out.push(Output { extensions, ..Action::Planned(Box::new(result)).into() });
+        out.push(Action::Planned(Box::new(result)));
         if plan.ready.is_some() {
             self.timers.arm(Due::Plan(id), now.mono.plus_ms(PLAN_RETENTION_MS));
         } else {
@@ -380,7 +376,8 @@ fn ask(
     candidate: &Ranked,
     fence: Fence,
     mode: AskMode,
-) -> Extended<Message> {
+    queue: Option<QueueTerms>,
+) -> Message {
     let ask = Ask {
         task: TaskId(request.plan.0),
         fence,
@@ -393,5 +390,5 @@ fn ask(
         document: Some(request.document.clone()),
         custodians: Vec::new(),
     };
-    ask_message(ask, profile)
+    ask_message(ask, profile, request.wishes.min_release, queue)
 }

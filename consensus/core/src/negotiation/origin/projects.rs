@@ -27,7 +27,7 @@ const ADOPTED: &str = "@adopted";
 
 /// The project in a principal of the form `USER/PROJECT`.
 pub(super) fn project_of(principal: &str) -> &str {
-    crate::legacy::split_owner(principal).1
+    crate::admission::split_owner(principal).1
 }
 
 /// One project.

@@ -1,7 +1,6 @@
 //! Decides whether a task runs again after an unsuccessful run, and what that run counts as.
 
 use super::task::{Bound, Task};
-use crate::extension::tags;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::continuation::{
     BACKOFF_MS_MAX, DEFAULT_RETRY_AFTER_MS, HEALTHY_RUN_MS, RunHistory, has_default_retry,
@@ -38,21 +37,19 @@ pub(super) enum Restart {
 
 impl Task {
     pub(super) fn history(&self) -> RunHistory {
-        RunHistory::of(&self.extensions)
+        self.custody.facts.history.clone()
     }
 
     /// The caller persists the task.
     pub(super) fn change_history(&mut self, change: impl FnOnce(&mut RunHistory)) {
-        let mut history = self.history();
-        change(&mut history);
-        self.extensions.set(tags::RUN_HISTORY, &history);
+        change(&mut self.custody.facts_mut().history);
     }
 
     /// Notes that the run under `fence` has saved a checkpoint. Returns true for the bound run's first.
     pub(super) fn note_saved(&mut self, fence: Fence) -> bool {
         // What a stalled run saves as it is stopped is no progress.
-        let is_stalled = self.features.contains(JobFeatures::STALL_TIMEOUT)
-            && self.extensions.get(tags::STALLED_RUN).flatten().is_some_and(|(stalled, _)| stalled == fence);
+        let is_stalled =
+            self.features.contains(JobFeatures::STALL_TIMEOUT) && self.custody.facts.stall_warning(fence).is_some();
         let is_first = self.features.contains(JobFeatures::CHECKPOINTS)
             && !is_stalled
             && self.bound().is_some_and(|bound| bound.fence == fence)
@@ -168,8 +165,9 @@ impl Task {
             Restart::Failed => history.used_ms = 0,
         }
 
-        self.extensions.set(tags::RUN_HISTORY, &history);
-        if history.used_ms != used_before_ms {
+        let has_used_time = history.used_ms != used_before_ms;
+        self.custody.facts_mut().history = history;
+        if has_used_time {
             self.limit_to_remainder();
         }
     }

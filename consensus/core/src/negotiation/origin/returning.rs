@@ -4,10 +4,10 @@
 use super::queueing::is_full;
 use super::task::Task;
 use super::{Origin, ranking_request};
-use crate::extension::tags;
 use crate::negotiation::amount::elapsed_in_words;
 use crate::negotiation::continuation::KeptServers;
 use crate::negotiation::decision::Clause;
+use crate::negotiation::notice::Notice;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::ranking::judge::{VariantShapes, judge};
 use crate::negotiation::ranking::rank::Ranking;
@@ -42,7 +42,7 @@ impl Task {
 
         let for_ms = kept.for_ms.saturating_sub(now.wall.0.saturating_sub(since.0));
         if for_ms > 0 {
-            out.notify(member, tags::KEEP_SERVERS, &KeptServers { for_ms, ..kept });
+            out.notify(member, Notice::KeepServers(KeptServers { for_ms, ..kept }));
         }
     }
 
@@ -50,7 +50,7 @@ impl Task {
     pub(super) fn release_servers(&mut self, out: &mut Outbox) {
         let Some((member, _, kept)) = self.history().kept else { return };
 
-        out.notify(member, tags::RELEASE_SERVERS, &kept.run);
+        out.notify(member, Notice::ReleaseServers(kept.run));
         self.change_history(|history| history.kept = None);
     }
 

@@ -4,13 +4,13 @@ use super::retrying::Restart;
 use super::task::{Bound, Phase, Task};
 use super::{Due, Origin};
 use crate::custody::EndMark;
-use crate::extension::{Extensions, tags};
 use crate::negotiation::action::{Action, PersistId};
 use crate::negotiation::amount::elapsed_in_words;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::charging::RunEnding;
 use crate::negotiation::contents::long_contents;
 use crate::negotiation::event::{Actor, EventKind, TaskState};
+use crate::negotiation::facts::EventFacts;
 use crate::negotiation::message::{Attempt, Ended, Message, Progress, Renew, Renewed};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
@@ -87,7 +87,6 @@ impl Origin {
         from: MemberId,
         attempt: Attempt,
         progress: Progress,
-        extensions: &Extensions,
         out: &mut Outbox,
     ) {
         let lease_ms = self.config.lease_ttl_ms;
@@ -155,25 +154,19 @@ impl Origin {
                     out.persist(task.take_records());
                 }
             }
-            Progress::Activity(text) => {
+            Progress::Activity { text, platform_wait, is_preempted } => {
                 let (count, next_at) = task.activity;
-                let is_preempted = extensions.get(tags::PREEMPTED) == Some(true);
                 if count < ACTIVITIES_MAX && (next_at <= now.mono || is_preempted) && !text.is_empty() {
                     task.activity = (count + 1, now.mono.plus_ms(ACTIVITY_EVERY_MS));
                     // Progress is recorded as a waiting event without a reason.
                     let (actor, state) = (Actor::Provider(from), task.state);
                     task.record_event(now, actor, EventKind::Waiting, state, None, Some(from), target, text);
-                    if let Some(wait) = extensions.get(tags::PLATFORM_WAIT) {
-                        task.tag_event(tags::PLATFORM_WAIT, &wait);
-                    }
-                    if is_preempted {
-                        task.tag_event(tags::PREEMPTED, &true);
-                    }
+                    task.describe_event(EventFacts { platform_wait, is_preempted, ..EventFacts::default() });
                     out.persist(task.take_records());
                 }
             }
-            Progress::Frozen => {
-                let reason = if extensions.get(tags::FROZEN_LOCALLY) == Some(true) {
+            Progress::Frozen { is_local } => {
+                let reason = if is_local {
                     let why = "a machine of the run lost contact with its region, or its platform suspended the job";
                     task.shown = Some(ReasonCode::AdapterDown);
                     Some(Reason::new(ReasonCode::AdapterDown, why))
@@ -256,7 +249,7 @@ impl Origin {
     }
 
     /// Handles the end of a run: fetches its results first, then records the end.
-    pub(crate) fn ended(&mut self, now: Now, from: MemberId, ended: Ended, extensions: &Extensions, out: &mut Outbox) {
+    pub(crate) fn ended(&mut self, now: Now, from: MemberId, ended: Ended, out: &mut Outbox) {
         let attempt = Attempt { task: ended.task, fence: ended.fence };
         self.recall_overdue(now, from, attempt, out);
         let Some(task) = self.tasks.get_mut(&ended.task) else {
@@ -281,8 +274,8 @@ impl Origin {
         };
         bound.acknowledged = true;
         let outcome = ended.outcome;
-        task.cause = task.accepted_cause(Cause::of(extensions, outcome.reason.as_ref()));
-        if let Some(kept) = extensions.get(tags::KEPT_SERVERS).filter(|kept| kept.run == attempt && kept.is_bounded()) {
+        task.cause = task.accepted_cause(if outcome.is_success() { Cause::Other } else { ended.cause });
+        if let Some(kept) = ended.kept_servers.filter(|kept| kept.run == attempt && kept.is_bounded()) {
             task.change_history(|history| history.kept = Some((from, now.wall, kept)));
 
             // A task that has had its whole `max_runtime` queues again like any other.
@@ -430,7 +423,9 @@ impl Origin {
         let Phase::Collecting(bound, outcome) = &task.phase else { return };
         let (bound, outcome) = ((**bound).clone(), (**outcome).clone());
         let attempt = Attempt { task: id, fence: bound.fence };
-        task.cause.record_end(&mut task.extensions, bound.fence);
+        if task.cause != Cause::Other {
+            task.custody.facts_mut().ended_cause = Some((bound.fence, task.cause));
+        }
 
         let stopping = task.is_stopping();
         let is_shrunk = !bound.started && outcome.reason.as_ref().is_some_and(|reason| task.shrink_after(reason));

@@ -6,18 +6,17 @@ use super::round::Round;
 use super::sizing::Sizing;
 use crate::admission::{Admission, Guest, RunProfile, TaskKind};
 use crate::custody::CustodyRecord;
-use crate::extension::{Extensions, Tag, tags};
 use crate::negotiation::cause::Cause;
 use crate::negotiation::cost::RunTime;
 use crate::negotiation::directory::Directory;
 use crate::negotiation::event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent, TaskState};
 use crate::negotiation::external::Scores;
+use crate::negotiation::facts::EventFacts;
 use crate::negotiation::message::{Adopt, Attempt};
 use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::outage::interruptions_max;
 use crate::negotiation::outcome::{EndedRun, RunOutcome};
 use crate::negotiation::record::Record;
-use crate::negotiation::rows::{Batch, Row, RowExtensions};
 use crate::negotiation::spot::SpotHistory;
 use crate::negotiation::target::Target;
 use bytes::Bytes;
@@ -128,8 +127,6 @@ pub struct Task {
     pub deadline_at: Option<Monotonic>,
     /// The replicated record.
     pub custody: CustodyRecord,
-    /// The facts that are stored and replicated with `custody`.
-    pub extensions: Extensions,
     /// Number of events emitted.
     pub events: u32,
     /// Number of events already submitted for persisting.
@@ -146,8 +143,6 @@ pub struct Task {
     pub phase: Phase,
     /// Records for the next persist.
     pub unwritten: Vec<Record>,
-    /// The extensions of those records.
-    pub unwritten_extensions: RowExtensions,
     /// The cause that the provider reported with the latest outcome.
     pub cause: Cause,
     /// The bound run, while a replacement for it is being placed.
@@ -204,7 +199,7 @@ impl Task {
 
     /// Whether the retry policy allows another run. Interrupted runs do not count.
     pub fn has_attempts_left(&self) -> bool {
-        let exempt = self.evictions.saturating_add(SpotHistory::of(&self.extensions).exempt);
+        let exempt = self.evictions.saturating_add(self.custody.facts.spot.exempt);
         self.custody.runs.saturating_sub(exempt) < self.retry.max_attempts
     }
 
@@ -245,7 +240,7 @@ impl Task {
 
     /// Clears the binding of a run that is given up, and records why.
     pub fn end_attempt(&mut self, now: Now, me: MemberId, provider: MemberId, why: Reason) {
-        let preempted = SpotHistory::of(&self.extensions).last_preempted;
+        let preempted = self.custody.facts.spot.last_preempted;
         let is_preempted = self.custody.binding.as_ref().is_some_and(|binding| Some(binding.fence) == preempted);
         self.failed_at.extend((why.code.fault() != Fault::Submitter && !is_preempted).then_some(provider));
         self.last_failure = Some(why.clone());
@@ -299,13 +294,15 @@ impl Task {
             member,
             target,
             detail,
+            facts: EventFacts::default(),
         })));
     }
 
-    /// Adds a fact to the event that was just recorded.
-    pub fn tag_event<T: serde::Serialize>(&mut self, tag: Tag<T>, value: &T) {
-        let row = Row::Event(self.id(), self.events);
-        self.unwritten_extensions.insert(row, self.unwritten_extensions.get(row).with(tag, value));
+    /// Sets the facts of the event that was just recorded.
+    pub fn describe_event(&mut self, facts: EventFacts) {
+        if let Some(Record::Event(event)) = self.unwritten.last_mut() {
+            event.facts = facts;
+        }
     }
 
     /// Records the end of a bound run whose result does not count. `collected` is true if its files were fetched.
@@ -332,12 +329,11 @@ impl Task {
     }
 
     /// Takes the unwritten records and appends the next revision of the custody record.
-    pub fn take_records(&mut self) -> Batch {
-        if !self.failed_at.is_empty() {
-            self.extensions.set(tags::FAILED_REGIONS, &self.failed_at);
-        }
-        if self.evictions > 0 {
-            self.extensions.set(tags::EVICTIONS, &self.evictions);
+    pub fn take_records(&mut self) -> Vec<Record> {
+        if self.custody.facts.failed_regions != self.failed_at || self.custody.facts.evictions != self.evictions {
+            let facts = self.custody.facts_mut();
+            facts.failed_regions.clone_from(&self.failed_at);
+            facts.evictions = self.evictions;
         }
         self.events_written = self.events;
         self.custody.revision += 1;
@@ -345,15 +341,12 @@ impl Task {
         self.custody.state = self.state;
         let mut records = std::mem::take(&mut self.unwritten);
         records.push(Record::Custody(Arc::new(self.custody.clone())));
-        let mut rows = std::mem::take(&mut self.unwritten_extensions);
-        rows.insert(Row::Task(self.id()), self.extensions.clone());
-        Batch { records, rows }
+        records
     }
 
     /// Discards unwritten records, after a round that found nothing new.
     pub fn drop_unwritten(&mut self) {
         self.unwritten.clear();
-        self.unwritten_extensions = RowExtensions::default();
         self.events = self.events_written;
     }
 
@@ -364,6 +357,7 @@ impl Task {
             epoch: self.custody.written,
             custodians: self.custody.custodians.clone(),
             stop: self.is_stopping(),
+            cancelled_ms_ago: 0,
         }
     }
 

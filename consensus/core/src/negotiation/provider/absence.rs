@@ -2,11 +2,11 @@
 
 use super::Provider;
 use super::lease::Lease;
-use crate::extension::tags;
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::directory::Directory;
 use crate::negotiation::document::read_document;
 use crate::negotiation::message::Attempt;
+use crate::negotiation::notice::Notice;
 use crate::negotiation::outage::{PlannedStop, outage_wait_ms};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::planned_stop::StopNoted;
@@ -89,7 +89,7 @@ impl Provider {
         stop.awaited.extend(members.difference(&stop.responded));
 
         for member in &stop.awaited {
-            out.notify(*member, tags::STOPPING, &PlannedStop { incarnation: self.incarnation, for_ms });
+            out.notify(*member, Notice::Stopping(PlannedStop { incarnation: self.incarnation, for_ms }));
         }
     }
 

@@ -1,7 +1,6 @@
 //! A cache of declines and release tombstones, which makes asks idempotent and keeps a delayed ask from reviving a
 //! released attempt.
 
-use crate::negotiation::cause::Cause;
 use crate::negotiation::message::{AskMode, Attempt, Decline};
 use consensus_base::time::Monotonic;
 use std::collections::btree_map::Entry;
@@ -16,7 +15,7 @@ const ANSWERS_MAX: usize = 200_000;
 #[derive(Debug, Clone)]
 pub enum CachedAnswer {
     /// It was declined in this mode and round.
-    Declined(AskMode, u8, Box<Decline>, Cause),
+    Declined(AskMode, u8, Box<Decline>),
     /// The attempt was released or settled and must not be granted again.
     Released,
 }

@@ -8,12 +8,13 @@ use super::lease::Lease;
 use super::leased::{LeasedTask, Terms};
 use super::{Due, Provider, Refusal, random_id, refuse};
 use crate::admission::{Guest, ReplicaGroup, RunProfile};
-use crate::extension::{Extended, Extensions, tags};
+use crate::admission::{Release, TaskNeeds};
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::amount::share_of;
 use crate::negotiation::charging::ChargingTerms;
 use crate::negotiation::counter::{Counter, ROUNDS_MAX};
 use crate::negotiation::document::{input_bytes, read_document};
+use crate::negotiation::features::AskDetails;
 use crate::negotiation::features::{EntryPoints, JobNeeds, unsupported};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, ClassUpdate, Decline, Message, Offer};
 use crate::negotiation::need::Need;
@@ -37,79 +38,54 @@ const PLAN_HOLD_MS_MAX: u64 = 60_000;
 /// A lower bound on all fences.
 const LOWEST: Fence = Fence { epoch: Epoch { counter: 0, member: MemberId(0) }, attempt: 0 };
 
-/// What an ask's extensions or its document add to its need.
-struct AskFacts<'a> {
-    needs: JobNeeds,
-    terms: Option<QueueTerms>,
-    host: Option<HostKey>,
-    /// The only chips that the task may get, unless empty.
-    chips: Vec<String>,
-    group: Option<ReplicaGroup>,
-    extensions: &'a Extensions,
+/// The details of an ask. Those that stand in for a document are read from its profile, if it has a document.
+fn details_of(ask: &mut Ask) -> AskDetails {
+    let details = std::mem::take(&mut ask.details);
+    let Some(document) = ask.document.as_deref().filter(|_| ask.mode == AskMode::CommitIf) else { return details };
+
+    let profile = details.profile.unwrap_or_else(|| RunProfile::inferred(document));
+    AskDetails {
+        // Few providers need the entry points, so those read them from the document.
+        needs: JobNeeds { features: profile.needs.features.0, entry_points: 0 },
+        host: profile.needs.host,
+        chips: profile.needs.confined_chips.clone().unwrap_or_default(),
+        group: profile.kind.replica_group(),
+        profile: Some(profile),
+        ..details
+    }
 }
 
-impl<'a> AskFacts<'a> {
-    fn of(ask: &Ask, extensions: &'a Extensions) -> Self {
-        let terms = extensions.get(tags::QUEUE_TERMS);
-        let Some(document) = ask.document.as_deref().filter(|_| ask.mode == AskMode::CommitIf) else {
-            return Self {
-                needs: extensions.get(tags::JOB_NEEDS).unwrap_or_default(),
-                terms,
-                host: extensions.get(tags::VOLUME_HOST),
-                chips: extensions.get(tags::CONFINED_CHIPS).unwrap_or_default(),
-                group: extensions.get(tags::REPLICA_GROUP),
-                extensions,
-            };
-        };
-
-        let RunProfile { kind, needs, .. } = RunProfile::of_run(document, extensions);
-        Self {
-            // Few providers need the entry points, so those read them from the document.
-            needs: JobNeeds { features: needs.features.0, entry_points: 0 },
-            terms,
-            host: needs.host,
-            chips: needs.confined_chips.unwrap_or_default(),
-            group: kind.replica_group(),
-            extensions,
-        }
+/// Refuses a task with fields that this release would ignore.
+fn check_release(min_release: Release) -> Result<(), Refusal> {
+    if min_release > Release::CURRENT {
+        return Err(refuse(ReasonCode::BackendUnsupported, "this region runs a release that is too old for the task"));
     }
+    Ok(())
 }
 
 /// Refuses a document that exceeds its need. Admission checks the need, but the run follows the document.
 /// Returns the profile to keep with the lease.
-fn checked_profile(need: &Need, document: &[u8], extensions: &Extensions) -> Result<RunProfile, Refusal> {
+fn checked_profile(need: &Need, document: &[u8], sent: RunProfile) -> Result<RunProfile, Refusal> {
     match read_document(document) {
         Ok(task) if need.covers(&task) && input_bytes(&task) <= need.input_bytes => {
-            Ok(RunProfile::of_document(&task, extensions))
+            Ok(RunProfile { needs: TaskNeeds::of(&task), ..sent })
         }
         Ok(_) => Err(refuse(ReasonCode::InvalidTask, "the task document exceeds the requirements sent with it")),
         Err(error) => Err(refuse(ReasonCode::InvalidTask, format!("cannot parse the task document: {error}"))),
     }
 }
 
-fn offer_message(offer: Offer, charging: Option<&ChargingTerms>, spot: Option<SpotTerms>) -> Extended<Message> {
-    Extended::new(Message::Offer(Box::new(offer)), SpotTerms::tag(spot, ChargingTerms::tag(charging)))
-}
-
 impl Provider {
     /// Handles an ask.
-    pub fn ask(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        ask: Ask,
-        extensions: &Extensions,
-        rng: &mut ChaCha8Rng,
-        out: &mut Outbox,
-    ) {
+    pub fn ask(&mut self, now: Now, from: MemberId, mut ask: Ask, rng: &mut ChaCha8Rng, out: &mut Outbox) {
         if ask.fence.epoch.member != from {
             // Only a fence's owner may use it. Every asked region learns the fence and could otherwise disrupt its
             // competitors' offers.
             return;
         }
-        let facts = AskFacts::of(&ask, extensions);
+        let facts = details_of(&mut ask);
         let attempt = Attempt { task: ask.task, fence: ask.fence };
-        if let Some(terms) = &facts.terms {
+        if let Some(terms) = &facts.queue {
             self.note_load(from, terms);
         }
         self.unlist_other_kind(from, ask.task, JobFeatures(facts.needs.features).contains(JobFeatures::SPOT));
@@ -136,12 +112,12 @@ impl Provider {
         &mut self,
         buyer: MemberId,
         (need, document): (&Need, &[u8]),
-        extensions: &Extensions,
+        sent: RunProfile,
         (target, price): (&Target, u64),
     ) -> Result<RunProfile, Refusal> {
-        self.check_guest(Guest::of_request(buyer, extensions))?;
+        self.check_guest(sent.guest.unwrap_or(Guest::unnamed(buyer)))?;
 
-        let profile = checked_profile(need, document, extensions)?;
+        let profile = checked_profile(need, document, sent)?;
         self.supports(&target.pool, Some(&target.class), profile.needs.features)?;
         self.take_funds(buyer, (target, price), profile.needs.run_time(need))?;
 
@@ -172,7 +148,7 @@ impl Provider {
         now: Now,
         from: MemberId,
         mut ask: Ask,
-        AskFacts { needs, terms, host, chips, group, extensions }: AskFacts<'_>,
+        details: AskDetails,
         rng: &mut ChaCha8Rng,
         out: &mut Outbox,
     ) {
@@ -184,8 +160,9 @@ impl Provider {
             self.decline(now, from, attempt, (ask.mode, ask.round), refuse(code, ""), (Vec::new(), None), out);
             return;
         }
-        let guest = Guest::of_request(from, extensions);
-        if let Err(refusal) = self.check_guest(guest) {
+        let guest = Guest::of_ask(from, &details);
+        let AskDetails { min_release, queue: terms, profile, needs, host, chips, group, .. } = details;
+        if let Err(refusal) = check_release(min_release).and_then(|()| self.check_guest(guest)) {
             self.end_keeping(ask.task);
             self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (Vec::new(), None), out);
             return;
@@ -237,12 +214,11 @@ impl Provider {
             }
         };
         let charging = self.charging_terms(now.wall, &ask.need, &fit);
-        let spot = fit.spot;
         match ask.mode {
             AskMode::Quote => {
-                let offer = self.offer(from, &ask, fit, 0, rng);
+                let offer = self.offer(from, &ask, (fit, charging), 0, rng);
                 self.stats.offers += 1;
-                out.send(from, offer_message(offer, charging.as_ref(), spot));
+                out.send(from, Message::Offer(Box::new(offer)));
             }
             AskMode::Hold { ttl_ms } => {
                 let slot = fit.chance.slot;
@@ -254,11 +230,11 @@ impl Provider {
                 let longest = if ttl_ms > HOLD_MS_MAX { PLAN_HOLD_MS_MAX } else { HOLD_MS_MAX };
                 let hold_ms = ttl_ms.min(longest);
                 self.partners.charge(attempt, Some(fit.quantity), ask.need.input_bytes);
-                let offer = self.offer(from, &ask, fit, hold_ms, rng);
+                let offer = self.offer(from, &ask, (fit, charging), hold_ms, rng);
                 let until = now.mono.plus_ms(hold_ms);
-                out.send(from, offer_message(offer.clone(), charging.as_ref(), spot));
                 let offer = Box::new(offer);
-                self.holds.insert(attempt, Hold { origin: from, slot, others, offer, charging, spot, until, span });
+                out.send(from, Message::Offer(offer.clone()));
+                self.holds.insert(attempt, Hold { origin: from, slot, others, offer, until, span });
                 *self.holds_of_class.entry((slot.pool, slot.class)).or_default() += 1;
                 self.accounts.entry(from).or_default().holds += 1;
                 self.timers.arm(Due::Hold(attempt), until);
@@ -276,7 +252,12 @@ impl Provider {
                     self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (Vec::new(), None), out);
                     return;
                 };
-                let accepted = self.accept_document(from, (&ask.need, &document), extensions, (&fit.target, fit.price));
+                let accepted = self.accept_document(
+                    from,
+                    (&ask.need, &document),
+                    profile.unwrap_or_default(),
+                    (&fit.target, fit.price),
+                );
                 match accepted {
                     Ok(profile) => {
                         let task = LeasedTask { document, custodians: ask.custodians, profile };
@@ -312,15 +293,7 @@ impl Provider {
     }
 
     /// Handles an award: converts the hold into a lease, or checks the request again if the hold is gone.
-    pub fn award(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        award: Award,
-        extensions: &Extensions,
-        rng: &mut ChaCha8Rng,
-        out: &mut Outbox,
-    ) {
+    pub fn award(&mut self, now: Now, from: MemberId, mut award: Award, rng: &mut ChaCha8Rng, out: &mut Outbox) {
         if award.fence.epoch.member != from {
             return;
         }
@@ -339,7 +312,9 @@ impl Provider {
         }
         let price = self.holds.get(&attempt).map(|hold| hold.offer.price_hour_micro);
         let price = price.max(award.limits.price_hour_micro_max).unwrap_or(0);
-        let accepted = self.accept_document(from, (&award.need, &award.document), extensions, (&award.target, price));
+        let sent = std::mem::take(&mut award.profile);
+        let accepted = check_release(award.min_release)
+            .and_then(|()| self.accept_document(from, (&award.need, &award.document), sent, (&award.target, price)));
         let profile = match accepted {
             Ok(profile) => profile,
             Err(refusal) => {
@@ -353,20 +328,20 @@ impl Provider {
 
         // A hold is valid only for the need that was evaluated. A different need is checked as if there were no hold.
         let held =
-            self.holds.get(&attempt).filter(|hold| hold.spot.is_some() == is_spot).is_some_and(|h| {
+            self.holds.get(&attempt).filter(|hold| hold.offer.spot.is_some() == is_spot).is_some_and(|h| {
                 h.origin == from && h.offer.offer == award.offer && h.offer.need == award.need.digest()
             });
         if held && award.incarnation == self.incarnation && !self.disk_full {
             let hold = self.remove_hold(&attempt, true).expect("it was just found");
             let offer = hold.offer;
-            let (target, others, charging) = (offer.target, hold.others, hold.charging);
+            let (target, others, charging) = (offer.target, hold.others, hold.offer.charging);
             let terms = Terms {
                 target,
                 others,
                 quantity: offer.quantity,
                 price: offer.price_hour_micro,
                 charging,
-                spot: hold.spot,
+                spot: hold.offer.spot,
                 span: hold.span,
             };
             let task = LeasedTask { document: award.document, custodians: award.custodians, profile };
@@ -458,7 +433,7 @@ impl Provider {
             if hold.origin == from {
                 let left = hold.until.since_ms(now.mono);
                 let offer = Offer { hold_ms: left, ..(*hold.offer).clone() };
-                out.send(from, offer_message(offer, hold.charging.as_ref(), hold.spot));
+                out.send(from, Message::Offer(Box::new(offer)));
             }
             return true;
         }
@@ -468,10 +443,10 @@ impl Provider {
                 self.decline(now, from, attempt, (mode, ROUNDS_MAX), refusal, (Vec::new(), None), out);
                 true
             }
-            Some(CachedAnswer::Declined(before, at, decline, cause))
+            Some(CachedAnswer::Declined(before, at, decline))
                 if *before == mode && *at >= round && decline.origin == from =>
             {
-                out.send(from, Extended::new(Message::Decline(decline.clone()), Extensions::of(tags::CAUSE, cause)));
+                out.send(from, Message::Decline(decline.clone()));
                 true
             }
             _ => false,
@@ -506,7 +481,14 @@ impl Provider {
         None
     }
 
-    pub(super) fn offer(&mut self, origin: MemberId, ask: &Ask, fit: Fit, hold_ms: u64, rng: &mut ChaCha8Rng) -> Offer {
+    pub(super) fn offer(
+        &mut self,
+        origin: MemberId,
+        ask: &Ask,
+        (fit, charging): (Fit, Option<ChargingTerms>),
+        hold_ms: u64,
+        rng: &mut ChaCha8Rng,
+    ) -> Offer {
         let spec = self.capacity.pool(fit.chance.slot.pool);
         Offer {
             task: ask.task,
@@ -524,6 +506,8 @@ impl Provider {
             fragmentation_milli: fit.chance.fragmentation,
             carbon_g_per_kwh: spec.carbon_g_per_kwh,
             incarnation: self.incarnation,
+            charging,
+            spot: fit.spot,
         }
     }
 
@@ -540,9 +524,9 @@ impl Provider {
     ) {
         *self.stats.declines.entry(reason.code).or_default() += 1;
         let Attempt { task, fence } = attempt;
-        let decline = Box::new(Decline { task, fence, origin, reason, retry_after_ms, status, counter });
-        self.answers.remember(now.mono, attempt, CachedAnswer::Declined(mode, round, decline.clone(), cause));
-        out.send(origin, Extended::new(Message::Decline(decline), Extensions::of(tags::CAUSE, &cause)));
+        let decline = Box::new(Decline { task, fence, origin, reason, retry_after_ms, status, counter, cause });
+        self.answers.remember(now.mono, attempt, CachedAnswer::Declined(mode, round, decline.clone()));
+        out.send(origin, Message::Decline(decline));
     }
 
     pub(super) fn remove_hold(&mut self, attempt: &Attempt, used: bool) -> Option<Hold> {

@@ -6,8 +6,8 @@
 use super::lease::Lease;
 use super::{Provider, Refusal};
 use crate::admission::Guest;
-use crate::extension::{Extensions, tags};
 use crate::negotiation::cause::Cause;
+use crate::negotiation::features::AskDetails;
 use crate::negotiation::message::Attempt;
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::outbox::Outbox;
@@ -24,21 +24,20 @@ const RETRY_MS: u64 = 60_000;
 pub type Bans = BTreeMap<Guest, String>;
 
 impl Guest {
-    /// The guest of an ask or an award that `from` has sent.
-    pub(super) fn of_request(from: MemberId, extensions: &Extensions) -> Self {
-        let of_profile = || extensions.get(tags::RUN_PROFILE)?.guest;
-        extensions.get(tags::GUEST).or_else(of_profile).unwrap_or(Self::unnamed(from))
+    /// The guest of an ask that `from` has sent.
+    pub(super) fn of_ask(from: MemberId, details: &AskDetails) -> Self {
+        details.guest.or_else(|| details.profile.as_ref()?.guest).unwrap_or(Self::unnamed(from))
     }
 
-    /// The guest of a lease with these extensions.
-    pub fn of_lease(lease: &LeaseRecord, extensions: &Extensions) -> Self {
-        Self::of_request(lease.attempt.fence.epoch.member, extensions)
+    /// The guest of a lease.
+    pub fn of_lease(lease: &LeaseRecord) -> Self {
+        lease.facts.profile.guest.unwrap_or(Self::unnamed(lease.attempt.fence.epoch.member))
     }
 }
 
 impl Lease {
     fn guest(&self) -> Guest {
-        Guest::of_lease(&self.record, &self.extensions)
+        Guest::of_lease(&self.record)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::Provider;
 use super::fitting::Fit;
-use crate::extension::{Extensions, tags};
 use crate::negotiation::charging::{ChargingTerms, PERIODS_MAX};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::need::Need;
@@ -24,7 +23,7 @@ impl Provider {
         now: Now,
         from: MemberId,
         run: Attempt,
-        order: &Extensions,
+        cancelled_ms_ago: u64,
     ) {
         let Some(lease) = self.leases.get_mut(&run) else { return };
         if lease.record.origin != from || lease.record.phase == LeasePhase::Ended {
@@ -32,11 +31,11 @@ impl Provider {
         }
 
         // Orders that waited in the sender's queue arrive together, and all but the last understate the delay.
-        let delay_ms = order.get(tags::CANCELLED_MS_AGO).unwrap_or(0).min(STOP_DELAY_MS_MAX);
-        let (known_at, arrived_at) = lease.extensions.get(tags::STOP_DELAY).unwrap_or((now.wall, now.wall));
+        let delay_ms = cancelled_ms_ago.min(STOP_DELAY_MS_MAX);
+        let (known_at, arrived_at) = lease.record.facts.stop_delay.unwrap_or((now.wall, now.wall));
         let cancelled_at = known_at.min(Timestamp(now.wall.0.saturating_sub(delay_ms)));
 
-        lease.extensions.set(tags::STOP_DELAY, &(cancelled_at, arrived_at));
+        lease.facts_mut().stop_delay = Some((cancelled_at, arrived_at));
     }
 
     /// The terms of a run in `fit`. `None` if the run is free and has no declared chips.

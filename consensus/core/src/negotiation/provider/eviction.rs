@@ -1,14 +1,13 @@
 //! Eviction: the operator ends another region's run, and the origin places the task again.
 
 use super::{Due, Provider};
-use crate::extension::tags;
-use crate::legacy::wording::EVICTED_BY;
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::record::{LeasePhase, LeaseRecord};
+use crate::negotiation::wording::EVICTED_BY;
 use consensus_base::time::Now;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
@@ -51,7 +50,7 @@ impl Provider {
         let Some(lease) = self.leases.get_mut(&attempt) else { return };
 
         lease.record_mut().outcome = Some(RunOutcome { reason: Some(reason.clone()), ..RunOutcome::default() });
-        lease.extensions.set(tags::CAUSE, &cause);
+        lease.facts_mut().cause = cause;
         lease.write(out);
         out.run_after(lease.persist, RunOrder::Cancel(attempt));
     }

@@ -5,7 +5,6 @@
 
 use super::Provider;
 use super::lease::Lease;
-use crate::extension::tags;
 use crate::negotiation::document::read_document;
 use crate::negotiation::message::Attempt;
 use crate::negotiation::negotiator::Negotiator;
@@ -16,7 +15,7 @@ use cpi::units::DurationText;
 /// The time that a limit of `limit_ms` adds to a lease.
 fn added_ms(lease: &Lease, limit_ms: u64) -> u64 {
     let of_document = || read_document(&lease.record.document).map_or(0, |task| task.max_runtime.ms);
-    limit_ms.saturating_sub(lease.extensions.get(tags::LEASE_LIMIT).unwrap_or_else(of_document))
+    limit_ms.saturating_sub(lease.record.facts.limit_ms.unwrap_or_else(of_document))
 }
 
 impl Provider {
@@ -75,7 +74,7 @@ impl Negotiator {
         }
 
         lease.span.lengthen(added_ms);
-        lease.extensions.set(tags::LEASE_LIMIT, &limit_ms);
+        lease.facts_mut().limit_ms = Some(limit_ms);
         lease.write(&mut self.out);
         self.provider.changes += 1;
         self.settle(now);

@@ -7,7 +7,6 @@
 //! The servers stay the lease's, so a long task cannot take them after the files have travelled.
 
 use super::{HostInput, Provider};
-use crate::extension::tags;
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::capacity::{Seats, Slot};
 use crate::negotiation::input::RunNotice;
@@ -69,7 +68,7 @@ impl Provider {
         }
         self.free(&attempt);
         let Some(lease) = self.leases.get_mut(&attempt) else { return };
-        lease.extensions.set(tags::LENT, &true);
+        lease.facts_mut().is_lent = true;
         lease.write(out);
         self.loans.insert(attempt, Loan { until, give_up_at, has_arrived: false, is_restored: false });
         let text = "fetching first: shorter tasks may use the chips until the files have arrived".to_owned();
@@ -159,7 +158,7 @@ impl Provider {
             (moved.server, moved.seats) = (slot.server, Seats { chips: slot.chips, others });
         }
         lease.slot = Some(slot);
-        lease.extensions.set(tags::LENT, &false);
+        lease.facts_mut().is_lent = false;
         lease.write(out);
         out.run_after(lease.persist, RunOrder::Start { attempt, until: lease.expiry() });
         *self.leases_of_pool.entry(pool).or_default() += 1;

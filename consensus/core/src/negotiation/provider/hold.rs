@@ -16,10 +16,6 @@ pub struct Hold {
     pub others: Vec<Seat>,
     /// The offer, kept to answer repeated asks.
     pub offer: Box<Offer>,
-    /// The charging terms that were signed with it.
-    pub charging: Option<crate::negotiation::ChargingTerms>,
-    /// Its terms, if it is for spot capacity.
-    pub spot: Option<crate::negotiation::SpotTerms>,
     /// When it expires.
     pub until: Monotonic,
     /// How long the run would occupy its servers.

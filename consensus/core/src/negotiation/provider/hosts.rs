@@ -5,6 +5,7 @@ use super::Provider;
 use super::confined::TakenChips;
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::message::Attempt;
+use crate::negotiation::notice::Notice;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::record::LeasePhase;
@@ -149,12 +150,12 @@ impl Provider {
             HostInput::Exited(attempt) => self.spot.note_exited(&attempt),
             HostInput::Silent(attempt, warning) => {
                 if let Some(holder) = self.holder_of(&attempt) {
-                    out.notify(holder, crate::extension::tags::STALL_WARNING, &(attempt, warning));
+                    out.notify(holder, Notice::Stall { run: attempt, warning });
                 }
             }
             HostInput::CheckpointBase(attempt, sequence) => {
                 let Some(lease) = self.leases.get_mut(&attempt) else { return };
-                lease.extensions.set(crate::extension::tags::CHECKPOINT_BASE, &sequence);
+                lease.facts_mut().checkpoint_base = sequence;
                 lease.write(out);
             }
             HostInput::Thawed(attempt) => self.note_thaw(now, attempt, out),

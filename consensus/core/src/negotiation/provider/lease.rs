@@ -5,13 +5,12 @@
 //!
 //! Source: Gray & Cheriton, "Leases", SOSP 1989.
 
-use crate::extension::Extensions;
 use crate::negotiation::action::PersistId;
 use crate::negotiation::amount::total_of;
 use crate::negotiation::capacity::Slot;
+use crate::negotiation::facts::LeaseFacts;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::{LeaseRecord, Record};
-use crate::negotiation::rows::{Batch, Row};
 use consensus_base::time::Monotonic;
 use cpi::resource::Quantity;
 use std::sync::Arc;
@@ -21,8 +20,6 @@ use std::sync::Arc;
 pub struct Lease {
     /// The persisted part.
     pub record: Arc<LeaseRecord>,
-    /// The facts that are stored with `record`.
-    pub extensions: Extensions,
     /// Its allocation; `None` once released, or if the pool is gone after a restart.
     pub slot: Option<Slot>,
     /// The remaining allocations of a multi-server lease that lost some servers; `None` while it has all.
@@ -69,11 +66,14 @@ impl Lease {
         Arc::make_mut(&mut self.record)
     }
 
+    /// The facts for a change, which the next [`Self::write`] persists.
+    pub(crate) fn facts_mut(&mut self) -> &mut LeaseFacts {
+        &mut self.record_mut().facts
+    }
+
     /// Requests a persist of the current record.
     pub(crate) fn write(&mut self, out: &mut Outbox) {
-        let mut batch = Batch::from(vec![Record::Lease(Arc::clone(&self.record))]);
-        batch.rows.insert(Row::Lease(self.record.attempt), self.extensions.clone());
-        self.persist = out.keep(batch);
+        self.persist = out.keep(vec![Record::Lease(Arc::clone(&self.record))]);
     }
 
     /// The lease's slot and the total quantity that it occupies in that class.

@@ -8,12 +8,12 @@ use super::lease::Lease;
 use super::{Due, Provider, random_id};
 use crate::admission::RunProfile;
 use crate::custody;
-use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::{Action, RunOrder};
 use crate::negotiation::capacity::{Seat, Seats, Slot};
 use crate::negotiation::cause::Cause;
 use crate::negotiation::charging::ChargingTerms;
 use crate::negotiation::event::DETAIL_CHARS_MAX;
+use crate::negotiation::facts::LeaseFacts;
 use crate::negotiation::input::RunNotice;
 use crate::negotiation::message::{Accepted, Attempt, Ended, Message, Progress};
 use crate::negotiation::need::Need;
@@ -21,7 +21,6 @@ use crate::negotiation::outage::is_interruption;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::record::{LeasePhase, LeaseRecord, Record};
-use crate::negotiation::rows::{Batch, Row};
 use crate::negotiation::spot::SpotTerms;
 use crate::negotiation::target::Target;
 use crate::negotiation::work_order::ORDER_BARRED_MS;
@@ -76,7 +75,15 @@ impl Provider {
         let document = self.within_time_limit(document, &spec.name);
         let document =
             self.with_hosts_to_avoid(document, attempt.task, (slot.pool, slot.class), 1 + terms.others.len());
-        let record = Arc::new(LeaseRecord {
+        let is_guest = profile.guest.map_or(origin, |guest| guest.origin) != self.me;
+        let facts = LeaseFacts {
+            profile,
+            charging: terms.charging,
+            spot: terms.spot,
+            booking: terms.span.booking,
+            ..LeaseFacts::default()
+        };
+        let mut record = LeaseRecord {
             attempt,
             lease: LeaseId(random_id(rng)),
             origin,
@@ -94,27 +101,21 @@ impl Provider {
             document,
             phase: LeasePhase::Accepted,
             outcome: None,
-        });
+            facts,
+        };
+        if is_guest {
+            record.facts.hosts = self.hosts_of(&record);
+        }
+        let record = Arc::new(record);
+
         self.partners.charge(attempt, Some(record.quantity), need.input_bytes);
         self.unlist(origin, attempt.task);
-        let charging = terms.charging;
-        let mut extensions = SpotTerms::tag(terms.spot, ChargingTerms::tag(charging.as_ref()));
-        extensions.set(tags::RUN_PROFILE, &profile);
-        if profile.guest.map_or(origin, |guest| guest.origin) != self.me {
-            extensions.set(tags::LEASE_HOSTS, &self.hosts_of(&record));
-        }
-        if let Some(booking) = &terms.span.booking {
-            extensions.set(tags::BOOKING, booking);
-        }
         self.watch_bookings(now);
-        let mut batch = Batch::from(vec![Record::Lease(Arc::clone(&record))]);
-        batch.rows.insert(Row::Lease(attempt), extensions.clone());
-        let persist = out.keep(batch);
+        let persist = out.keep(vec![Record::Lease(Arc::clone(&record))]);
         out.run_after(persist, RunOrder::Prepare(Box::new(record.grant(self.config.lease_ttl_ms))));
         let until = now.mono.plus_ms(self.config.lease_ttl_ms);
         let lease = Lease {
             record,
-            extensions,
             slot: Some(slot),
             left: None,
             persist,
@@ -168,7 +169,7 @@ impl Provider {
                 // arrives.
                 lease.record_mut().phase = LeasePhase::Started;
                 lease.starting = Some(now.mono);
-                lease.extensions.set(tags::RUN_START, &lease.span.start(now));
+                lease.facts_mut().run_start = Some(lease.span.start(now));
                 lease.write(out);
                 out.run_after(lease.persist, RunOrder::Start { attempt, until: lease.until });
                 self.end_keeping(attempt.task);
@@ -233,8 +234,8 @@ impl Provider {
                 }
             }
             RunNotice::Started => {
-                if lease.extensions.get(tags::FROZEN_LOCALLY).is_some() {
-                    lease.extensions.set(tags::FROZEN_LOCALLY, &false);
+                if lease.record.facts.frozen_locally.is_some() {
+                    lease.facts_mut().frozen_locally = Some(false);
                 }
                 self.spot.note_started(now.wall, lease, out);
                 if !std::mem::replace(&mut lease.running, true) {
@@ -251,17 +252,18 @@ impl Provider {
 
                 // A backend's clock may end a lease slightly before this one does.
                 let is_valid = lease.is_confirmed && lease.expiry() > now.mono.plus_ms(self.config.lease_ttl_ms / 4);
-                if is_valid || lease.extensions.get(tags::FROZEN_LOCALLY).is_some() {
-                    lease.extensions.set(tags::FROZEN_LOCALLY, &true);
+                if is_valid || lease.record.facts.frozen_locally.is_some() {
+                    lease.facts_mut().frozen_locally = Some(true);
                 }
-                let local = if is_valid { Extensions::of(tags::FROZEN_LOCALLY, &true) } else { Extensions::default() };
-                out.send(origin, Extended::new(Message::Progress(attempt, Progress::Frozen), local));
+                out.send(origin, Message::Progress(attempt, Progress::Frozen { is_local: is_valid }));
             }
             RunNotice::Activity(text) => {
-                let wait =
-                    Extensions::of(tags::PLATFORM_WAIT, &crate::legacy::waiting_reason(&text).map(|why| why.code));
+                let platform_wait = crate::negotiation::waiting_reason(&text).map(|why| why.code);
                 let text = text.chars().take(DETAIL_CHARS_MAX).collect();
-                out.send(origin, Extended::new(Message::Progress(attempt, Progress::Activity(text)), wait));
+                out.send(
+                    origin,
+                    Message::Progress(attempt, Progress::Activity { text, platform_wait, is_preempted: false }),
+                );
             }
             RunNotice::Ended(outcome) => self.end(now, attempt, *outcome, out),
             RunNotice::Failed(reason) | RunNotice::Lost(reason) => {
@@ -292,23 +294,28 @@ impl Provider {
             firmness: record.firmness,
             lease_ttl_ms: self.config.lease_ttl_ms,
             incarnation: self.incarnation,
+            charging: record.facts.charging.clone(),
+            spot: record.facts.spot,
+            placement: Some(record.as_ref().into()),
         };
-        let charging = ChargingTerms::tag(ChargingTerms::of(&lease.extensions).as_ref());
-        let extensions = charging.with(tags::LEASE_PLACEMENT, &record.as_ref().into());
-        let extensions = SpotTerms::tag(SpotTerms::of(&lease.extensions), extensions);
-        out.send_after(lease.persist, record.origin, Extended::new(Message::Accepted(Box::new(accepted)), extensions));
+        out.send_after(lease.persist, record.origin, Message::Accepted(Box::new(accepted)));
     }
 
     pub(super) fn say_ended(&self, attempt: Attempt, out: &mut Outbox) {
         let Some(lease) = self.leases.get(&attempt) else { return };
         let Some(outcome) = lease.record.outcome.clone() else { return };
-        let cause = outcome.reason.as_ref().map(|reason| Cause::of(&lease.extensions, Some(reason)));
-        let mut extensions = cause.map(|cause| Extensions::of(tags::CAUSE, &cause)).unwrap_or_default();
-        if let Some((kept, _)) = self.kept_for(attempt.task).filter(|(kept, _)| kept.run == attempt) {
-            extensions.set(tags::KEPT_SERVERS, kept);
-        }
-        let ended = Ended { task: attempt.task, fence: attempt.fence, origin: lease.record.origin, outcome };
-        out.send_after(lease.persist, lease.record.origin, Extended::new(Message::Ended(Box::new(ended)), extensions));
+        let cause = lease.record.facts.cause.or_marked_by(outcome.reason.as_ref());
+        let kept_servers =
+            self.kept_for(attempt.task).filter(|(kept, _)| kept.run == attempt).map(|(kept, _)| kept.clone());
+        let ended = Ended {
+            task: attempt.task,
+            fence: attempt.fence,
+            origin: lease.record.origin,
+            outcome,
+            cause,
+            kept_servers,
+        };
+        out.send_after(lease.persist, lease.record.origin, Message::Ended(Box::new(ended)));
     }
 
     pub(super) fn free(&mut self, attempt: &Attempt) {
@@ -367,9 +374,9 @@ impl Provider {
         if let Some(eviction) = eviction_of(&lease.record).filter(|_| !outcome.is_success()) {
             outcome.reason = Some(eviction.clone());
         }
-        let cause = Cause::of(&lease.extensions, outcome.reason.as_ref());
+        let cause = lease.record.facts.cause.or_marked_by(outcome.reason.as_ref());
         if cause != Cause::Other {
-            lease.extensions.set(tags::CAUSE, &cause);
+            lease.facts_mut().cause = cause;
         }
         if let Some(reason) = outcome.reason.as_ref().filter(|_| cause == Cause::OrderFailure) {
             let pools = self.failed_orders.entry(attempt.task).or_default();
@@ -398,9 +405,9 @@ impl Provider {
             return;
         }
 
-        let is_spot = SpotTerms::of(&lease.extensions).is_some();
+        let is_spot = lease.record.facts.spot.is_some();
         let can_pass = is_interruption(reason) || reason.code == ReasonCode::TransferFailed;
-        let is_one_host = can_pass && lease.extensions.get(tags::BAD_HOST).is_some();
+        let is_one_host = can_pass && lease.record.facts.bad_host.is_some();
 
         if cause == Cause::StartFailure && !is_one_host {
             let pool = lease.record.target.pool.to_string();

@@ -67,7 +67,7 @@ use super::record::{LeasePhase, LeaseRecord};
 use super::shape::Shape;
 use super::timers::Timers;
 use crate::negotiation::cause::Cause;
-use crate::negotiation::rows::{Row, RowExtensions};
+use crate::negotiation::continuation::WaitingGang;
 use account::OriginUsage;
 use answers::AnswerCache;
 use calendar::{Calendar, Span};
@@ -546,17 +546,15 @@ impl Provider {
     }
 
     /// Restores the leases of an earlier incarnation, reattaches their runs and schedules prompt renewals.
-    pub fn restore(&mut self, now: Now, leases: Vec<LeaseRecord>, rows: &RowExtensions, out: &mut Outbox) {
+    pub fn restore(&mut self, now: Now, leases: Vec<LeaseRecord>, gangs: Vec<WaitingGang>, out: &mut Outbox) {
         self.calendar.restored_at = Some(now.mono);
-        self.restore_gangs(now, rows);
+        self.restore_gangs(now, gangs);
         for record in leases {
             let attempt = record.attempt;
             let origin = record.origin;
             self.partners.charge_record(&record);
             match record.phase {
-                LeasePhase::Started
-                    if rows.get(Row::Lease(attempt)).get(crate::extension::tags::LENT) == Some(true) =>
-                {
+                LeasePhase::Started if record.facts.is_lent => {
                     self.loans.insert(attempt, fetching::Loan::restored(now.mono));
                     out.run(RunOrder::Prepare(Box::new(record.grant(self.config.lease_ttl_ms))));
                 }
@@ -579,13 +577,11 @@ impl Provider {
             }
             self.accounts.entry(origin).or_default().leases.insert(attempt);
             self.timers.arm(Due::Renew(origin), now.mono.plus_ms(200));
-            let extensions = rows.get(Row::Lease(attempt));
             self.leases.insert(
                 attempt,
                 Lease {
-                    span: Span::restored(now, &record.document, &extensions),
+                    span: Span::restored(now, &record.document, &record.facts),
                     record: Arc::new(record),
-                    extensions,
                     slot: None,
                     left: None,
                     persist: Default::default(),

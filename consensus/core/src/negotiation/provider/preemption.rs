@@ -11,7 +11,6 @@
 use super::lease::Lease;
 use super::reclaim::Victims;
 use super::{Due, Provider};
-use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::capacity::{Seat, Slot};
 use crate::negotiation::cause::Cause;
@@ -91,7 +90,7 @@ impl SpotState {
     pub fn note_started(&mut self, now: Timestamp, lease: &mut Lease, out: &mut Outbox) {
         let Some(run) = self.runs.get_mut(&lease.record.attempt).filter(|run| run.began.is_none()) else { return };
         run.began = Some(now);
-        lease.extensions.set(tags::SPOT_BEGAN, &now);
+        lease.facts_mut().spot_began = Some(now);
         lease.write(out);
     }
 
@@ -194,14 +193,14 @@ impl Provider {
         let open = || self.leases.values().filter(|lease| lease.record.phase != LeasePhase::Ended);
         let unstarted: Vec<&Lease> = open().filter(|lease| lease.record.phase == LeasePhase::Accepted).collect();
         for lease in open() {
-            let Some(terms) = SpotTerms::of(&lease.extensions) else { continue };
-            let (attempt, is_preempted) = (lease.record.attempt, SpotTerms::is_preempted(&lease.extensions));
-            let began = lease.extensions.get(tags::SPOT_BEGAN);
+            let Some(terms) = lease.record.facts.spot else { continue };
+            let (attempt, is_preempted) = (lease.record.attempt, lease.record.facts.cause == Cause::Preemption);
+            let began = lease.record.facts.spot_began;
             self.spot.runs.insert(attempt, SpotRun { terms, began, saved: None });
             self.spot.yielding.extend(is_preempted.then_some((attempt, Yield::Preempted)));
             let servers: Vec<u32> = lease.record.servers().collect();
             for other in unstarted.iter().filter(|other| is_on(&other.record, &lease.record.target, &servers)) {
-                if other.record.attempt != attempt && (is_preempted || SpotTerms::of(&other.extensions).is_none()) {
+                if other.record.attempt != attempt && (is_preempted || other.record.facts.spot.is_none()) {
                     self.spot.yielding.entry(attempt).or_insert(Yield::Room);
                     self.spot.successors.entry(other.record.attempt).or_default().blockers.insert(attempt);
                 }
@@ -269,7 +268,7 @@ impl Provider {
         }
         let notice = duration_in_words(runs().map(|run| run.terms.notice_ms).max().unwrap_or(0));
         let text = format!("waiting up to {notice} for preempted spot runs to stop");
-        self.report_activity(successor, text, Extensions::default(), out);
+        self.report_activity(successor, text, false, out);
         for attempt in victims {
             self.spot.yielding.insert(attempt, Yield::Preempted);
             self.changes += 1;
@@ -282,17 +281,19 @@ impl Provider {
             let reason = Some(Reason::new(ReasonCode::NoCapacityNow, detail));
             // Persist first: after a restart the run must not be reported as cancelled.
             lease.record_mut().outcome = Some(RunOutcome { reason, ..RunOutcome::default() });
-            lease.extensions.set(tags::CAUSE, &Cause::Preemption);
+            lease.facts_mut().cause = Cause::Preemption;
             lease.write(out);
             out.run_after(lease.persist, RunOrder::Cancel(attempt));
-            let tag = Extensions::of(tags::PREEMPTED, &true);
-            self.report_activity(attempt, "preempted; stopping the run".to_owned(), tag, out);
+            self.report_activity(attempt, "preempted; stopping the run".to_owned(), true, out);
         }
     }
 
-    fn report_activity(&self, attempt: Attempt, text: String, extensions: Extensions, out: &mut Outbox) {
+    fn report_activity(&self, attempt: Attempt, text: String, is_preempted: bool, out: &mut Outbox) {
         if let Some(holder) = self.holder_of(&attempt) {
-            out.send(holder, Extended::new(Message::Progress(attempt, Progress::Activity(text)), extensions));
+            out.send(
+                holder,
+                Message::Progress(attempt, Progress::Activity { text, platform_wait: None, is_preempted }),
+            );
         }
     }
 }

@@ -4,7 +4,6 @@
 //! and at once when the origin connects again. So a run outlasts an outage of nearly its lease minus one period.
 
 use super::{Due, Provider};
-use crate::extension::tags;
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::message::{Attempt, Message, Progress, RENEW_ITEMS_MAX, Renew, Renewed};
 use crate::negotiation::outbox::Outbox;
@@ -60,7 +59,7 @@ impl Provider {
 
             // The origin's budgets do not count a frozen run, so the report of its thaw must not stay lost.
             if let Some(began) = lease.began
-                && lease.extensions.get(tags::FROZEN_LOCALLY) == Some(false)
+                && lease.record.facts.frozen_locally == Some(false)
             {
                 out.send(from, Message::Progress(attempt, Progress::Started { since_ms: now.mono.since_ms(began) }));
             }

@@ -4,7 +4,6 @@ use super::calendar::Claim;
 use super::eviction::eviction_of;
 use super::fitting::Fit;
 use super::{Due, Provider, Refusal};
-use crate::extension::tags;
 use crate::negotiation::amount::elapsed_in_words;
 use crate::negotiation::continuation::{BACKOFF_MS_MAX, HEALTHY_RUN_MS};
 use crate::negotiation::document::edit_document;
@@ -74,7 +73,7 @@ impl Provider {
         let record = &lease.record;
 
         let is_only_server = record.seats.others.is_empty() && record.firmness == Firmness::Held;
-        let host = match lease.extensions.get(tags::BAD_HOST) {
+        let host = match record.facts.bad_host.clone() {
             // The region has stopped the run itself, and decides when the host takes work again.
             _ if eviction_of(record).is_some() => None,
             Some(name) => Some(self.hosts.server_of(&name, &record.target).map_or(Host::Named(name), Host::Server)),

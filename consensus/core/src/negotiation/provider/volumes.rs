@@ -91,8 +91,7 @@ impl Provider {
             let document = &lease.record.document;
             let has_volume = |task: TaskDocument| sites_of(&task).any(|site| site.id == volume);
 
-            RunProfile::of_run(document, &lease.extensions).needs.has_fixed_site
-                && read_document(document).is_ok_and(has_volume)
+            lease.record.facts.profile.needs.has_fixed_site && read_document(document).is_ok_and(has_volume)
         })?;
         Some(attempt.task)
     }

@@ -3,7 +3,6 @@
 use super::net::Net;
 use super::{submission, task, task_id};
 use crate::admission::{Admission, Quote};
-use crate::extension::{Extensions, tags};
 use crate::negotiation::ceiling::{Ceiling, CeilingChange, OpenSpending, RunOutlook, TaskSpending, Verdict};
 use crate::negotiation::*;
 use cpi::ids::{Epoch, Fence, MemberId};
@@ -21,9 +20,9 @@ fn quote(total_micro: u64) -> Quote {
 
 fn submit(net: &mut Net, quote: Quote) {
     let submission = submission(1, &task());
-    let admission = Admission { quote: Some(quote), ..Admission::of_submission(&submission, &Extensions::default()) };
+    let admission = Admission { quote: Some(quote), ..submission.inferred_admission() };
 
-    net.feed_extended(0, Input::Submit(Box::new(submission)), Extensions::of(tags::ADMISSION, &admission));
+    net.feed(0, Input::Submit(Box::new(Submission { admission: Some(Box::new(admission)), ..submission })));
     net.settle();
 }
 
@@ -36,7 +35,7 @@ fn pass(net: &mut Net, minutes: u64) {
 }
 
 fn stored(net: &Net) -> Ceiling {
-    net.nodes[0].disk.rows.get(Row::Task(task_id(1))).get(tags::CEILING).unwrap()
+    net.nodes[0].disk.custody[&task_id(1)].facts.ceiling.clone().unwrap()
 }
 
 fn only_run(net: &Net, provider: usize) -> Attempt {

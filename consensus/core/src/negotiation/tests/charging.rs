@@ -44,8 +44,8 @@ fn place() -> (Net, Option<ChargingTerms>, Vec<ChargedRun>) {
     net.feed(0, Input::Submit(Box::new(submission(1, &spec))));
     net.settle();
     let run = *net.nodes[1].disk.leases.keys().next().unwrap();
-    let terms = ChargingTerms::of(&net.nodes[1].disk.rows.get(Row::Lease(run)));
-    let runs = ChargedRun::all(&net.nodes[0].disk.rows.get(Row::Task(task_id(1))));
+    let terms = net.nodes[1].disk.leases[&run].facts.charging.clone();
+    let runs = net.nodes[0].disk.custody[&task_id(1)].facts.charged_runs.clone();
     (net, terms, runs)
 }
 

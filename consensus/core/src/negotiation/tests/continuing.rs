@@ -219,7 +219,7 @@ fn kept_servers_outlast_a_restart_of_the_node() {
 
 #[test]
 fn a_restarted_provider_keeps_servers_without_the_origin_and_then_deletes_their_row() {
-    let stored = |rack: &Rack| rack.net.nodes[0].disk.rows.kept_servers().filter(|(_, row)| row.is_some()).count();
+    let stored = |rack: &Rack| rack.net.nodes[0].disk.gangs.len();
     let mut rack = interrupted_gang();
     assert_eq!(stored(&rack), 1);
 

@@ -117,9 +117,9 @@ fn the_sponsor_sees_why_a_partners_pool_is_excluded() {
 #[test]
 fn terms_round_trip_with_and_without_credit() {
     let plain = Terms { carbon: 1000, keep: 7, affinity: 1000, ..Terms::default() };
-    assert_eq!(<[u32; 10]>::from(plain), [0, 0, 0, 0, 1000, 7, 0, 1000, 0, 0]);
+    assert_eq!(serde_json::json!(plain), serde_json::json!({ "carbon": 1000, "keep": 7, "affinity": 1000 }));
     for (score, term, weight) in [(0, 625, 1000), (1000, 0, 0), (0, 0, 0)] {
         let terms = Terms { credit: Some(CreditTerm { score, term, weight }), ..plain };
-        assert_eq!(codec::decode::<Terms>(1, &codec::encode(1, &terms).unwrap(), 100).unwrap(), terms);
+        assert_eq!(serde_json::from_value::<Terms>(serde_json::json!(terms)).unwrap(), terms);
     }
 }

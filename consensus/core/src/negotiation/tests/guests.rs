@@ -3,8 +3,7 @@
 use super::net::Net;
 use super::{submission, task, task_id};
 use crate::admission::{Admission, Guest, Pseudonym};
-use crate::extension::{Extensions, tags};
-use crate::negotiation::{Attempt, BookingOrder, Cause, HostInput, Input, NegotiationConfig, Row, RunNotice};
+use crate::negotiation::{Attempt, BookingOrder, Cause, HostInput, Input, NegotiationConfig, RunNotice};
 use consensus_base::time::Timestamp;
 use cpi::reason::ReasonCode;
 use std::collections::BTreeMap;
@@ -128,9 +127,9 @@ fn guest(net: &Net, number: u8) -> Guest {
 
 fn submit_as(net: &mut Net, n: u64, guest: Guest) -> Option<usize> {
     let submission = submission(n, &task());
-    let admission = Admission { guest: Some(guest), ..Admission::of_submission(&submission, &Extensions::default()) };
+    let admission = Admission { guest: Some(guest), ..submission.inferred_admission() };
 
-    net.feed_extended(0, Input::Submit(Box::new(submission)), Extensions::of(tags::ADMISSION, &admission));
+    net.feed(0, Input::Submit(Box::new(Submission { admission: Some(Box::new(admission)), ..submission })));
     net.settle();
     net.holder(0, task_id(n))
 }
@@ -155,9 +154,8 @@ fn a_banned_guest_is_stopped_and_goes_elsewhere_until_the_ban_is_lifted() {
         let reason = net.nodes[0].disk.ended_runs[0].reason.clone().expect("a reason");
         assert_eq!(reason.detail, "evicted by the operator of region-1: its user is banned there: mining");
 
-        let task = net.nodes[0].disk.rows.get(Row::Task(task_id(1)));
-        assert_eq!(Cause::of_ended_run(&task, net.nodes[0].disk.ended_runs[0].fence), Cause::Ban);
-        assert_eq!(crate::legacy::cause_of(&reason), Cause::Eviction, "for origins of earlier releases");
+        let facts = &net.nodes[0].disk.custody[&task_id(1)].facts;
+        assert_eq!(facts.cause_of(net.nodes[0].disk.ended_runs[0].fence), Cause::Ban);
 
         assert_eq!(submit_as(&mut net, 3, banned), Some(2));
         assert_eq!(submit_as(&mut net, 4, other), Some(1));

@@ -3,7 +3,6 @@
 
 use super::{place, pool};
 use crate::custody::CustodyRecord;
-use crate::extension::Extensions;
 use crate::negotiation::*;
 use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::dictionary::Dictionary;
@@ -21,8 +20,7 @@ pub struct Disk {
     pub ended_runs: Vec<EndedRun>,
     pub decisions: Vec<Decision>,
     pub stays: Vec<Stay>,
-    pub rows: RowExtensions,
-    unsynced_rows: BTreeMap<PersistId, RowExtensions>,
+    pub gangs: BTreeMap<TaskId, WaitingGang>,
     unsynced: Vec<(PersistId, Vec<Record>)>,
     synced: PersistId,
 }
@@ -44,8 +42,6 @@ pub struct Node {
 pub struct Net {
     pub nodes: Vec<Node>,
     pub mail: Vec<(usize, usize, Message)>,
-    /// The extensions of the messages sent so far. Clear it to deliver the mail as from an older release.
-    pub tails: Vec<(usize, Message, Extensions)>,
     /// Whether notices reach other regions, at once. Otherwise they are lost.
     pub delivers_notices: bool,
     pub now_ms: u64,
@@ -82,7 +78,6 @@ impl Net {
         let mut net = Self {
             nodes: nodes.collect(),
             mail: Vec::new(),
-            tails: Vec::new(),
             delivers_notices: true,
             now_ms: 0,
             config,
@@ -126,8 +121,12 @@ impl Net {
             let (events, state) = node.disk.events.get(&custody.task).copied().unwrap_or((0, TaskState::Pending));
             Some(RestoredTask { record, custody: custody.clone(), events, state })
         });
-        let restored = Restored { tasks: tasks.collect(), leases: node.disk.leases.values().cloned().collect() };
-        machine.restore_extended(now, restored, &node.disk.rows);
+        let restored = Restored {
+            tasks: tasks.collect(),
+            leases: node.disk.leases.values().cloned().collect(),
+            gangs: node.disk.gangs.values().cloned().collect(),
+        };
+        machine.restore(now, restored);
         if let Some(ms) = node.ready_in_ms {
             machine.handle(now, manual_pool(ms));
         }
@@ -158,13 +157,9 @@ impl Net {
     }
 
     pub fn feed(&mut self, index: usize, input: Input) {
-        self.feed_extended(index, input, Extensions::default());
-    }
-
-    pub fn feed_extended(&mut self, index: usize, input: Input, extensions: Extensions) {
         let now = self.now();
         let Some(machine) = &mut self.nodes[index].machine else { return };
-        machine.handle_extended(now, input, extensions);
+        machine.handle(now, input);
         self.perform(index);
     }
 
@@ -182,21 +177,15 @@ impl Net {
 
     fn perform(&mut self, index: usize) {
         let mut local = Vec::new();
-        while let Some(Output { action, extensions, rows }) =
-            self.nodes[index].machine.as_mut().and_then(Negotiator::poll_output)
-        {
+        while let Some(action) = self.nodes[index].machine.as_mut().and_then(Negotiator::poll_action) {
             match action {
                 // All tasks here have local durability.
                 Action::Custody { .. } | Action::Load { .. } | Action::Durable { .. } => {}
                 Action::Persist { id, records } => {
                     self.nodes[index].disk.unsynced.push((id, records));
-                    self.nodes[index].disk.unsynced_rows.insert(id, rows);
                 }
                 Action::Send { to, message, after } => {
                     self.assert_persisted(index, &message, after);
-                    if !extensions.is_empty() {
-                        self.tails.push((index, message.clone(), extensions));
-                    }
                     let node = &mut self.nodes[index];
                     match after.filter(|after| *after > node.disk.synced) {
                         Some(after) => node.held.push((after, to, message)),
@@ -232,7 +221,7 @@ impl Net {
         while let Some((to, notice)) = self.nodes[index].machine.as_mut().and_then(Negotiator::poll_notice) {
             let (from, to) = (self.nodes[index].member, to.0 as usize - 1);
             if to == index || self.delivers_notices && self.nodes[to].machine.is_some() {
-                self.update(to, |machine, now| machine.handle_notice(now, from, &notice));
+                self.update(to, |machine, now| machine.handle_notice(now, from, notice));
             }
         }
         self.check(index);
@@ -348,7 +337,6 @@ impl Net {
         let safe: Vec<(PersistId, Vec<Record>)> = disk.unsynced.drain(..count).collect();
         let up_to = safe[count - 1].0;
         disk.synced = up_to;
-        safe.iter().for_each(|(id, _)| disk.rows.append(disk.unsynced_rows.remove(id).unwrap()));
         for record in safe.into_iter().flat_map(|(_, records)| records) {
             self.keep(index, record);
         }
@@ -395,6 +383,8 @@ impl Net {
             Record::Stay(stay) => disk.stays.push(*stay),
             Record::Lease(lease) => drop(disk.leases.insert(lease.attempt, Arc::unwrap_or_clone(lease))),
             Record::LeaseSettled(attempt) => drop(disk.leases.remove(&attempt)),
+            Record::KeptServers(task, Some(gang)) => drop(disk.gangs.insert(task, *gang)),
+            Record::KeptServers(task, None) => drop(disk.gangs.remove(&task)),
             Record::EndedRun(run) => disk.ended_runs.push(*run),
             _ => {}
         }
@@ -403,9 +393,7 @@ impl Net {
     /// Delivers the message at index `which`. With `again` it stays queued as a duplicate.
     pub fn deliver(&mut self, which: usize, again: bool) {
         let (from, to, message) = if again { self.mail[which].clone() } else { self.mail.remove(which) };
-        let tail = self.tails.iter().rfind(|(sender, sent, _)| *sender == from && *sent == message);
-        let extensions = tail.map(|(.., extensions)| extensions.clone()).unwrap_or_default();
-        self.feed_extended(to, Input::Message { from: self.nodes[from].member, message }, extensions);
+        self.feed(to, Input::Message { from: self.nodes[from].member, message });
     }
 
     pub fn wait(&mut self, ms: u64) {

@@ -2,7 +2,6 @@
 
 use super::net::Net;
 use super::{submission, task, task_id};
-use crate::extension::tags;
 use crate::negotiation::outage::PlannedStop;
 use crate::negotiation::*;
 use cpi::reason::ReasonCode;
@@ -178,8 +177,7 @@ fn the_longest_stop_in_a_tasks_record_does_not_overflow() {
     net.crash(provider);
     net.crash(0);
     let stop = Some((run.fence, PlannedStop { incarnation: 1, for_ms: u64::MAX }));
-    let (rows, row) = (&mut net.nodes[0].disk.rows, Row::Task(run.task));
-    rows.insert(row, rows.get(row).with(tags::PROVIDER_STOP, &stop));
+    net.nodes[0].disk.custody.get_mut(&run.task).unwrap().facts_mut().provider_stop = stop;
     net.start(0);
     pass(&mut net, 15);
     assert_eq!(net.holder(0, run.task), Some(provider));
@@ -199,7 +197,7 @@ fn a_planned_stop_is_announced_to_a_counterparty_whose_connection_is_new_or_down
 
         let notices: Vec<_> = std::iter::from_fn(|| machine.poll_notice()).collect();
         let is_announced =
-            notices.iter().any(|(to, notice)| *to == counterparty && notice.get(tags::STOPPING).is_some());
+            notices.iter().any(|(to, notice)| *to == counterparty && matches!(notice, Notice::Stopping(_)));
         assert!(is_announced, "the origin stops: {stops_origin}");
     }
 }

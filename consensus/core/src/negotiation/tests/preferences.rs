@@ -3,7 +3,6 @@
 use super::net::Net;
 use super::{pool, submission, task, task_id};
 use crate::admission::{Admission, TaskKind};
-use crate::extension::{Extensions, tags};
 use crate::negotiation::*;
 use cpi::identifier::Cpi;
 use cpi::ids::MemberId;
@@ -156,8 +155,8 @@ fn add_replicas(net: &mut Net, numbers: std::ops::Range<u64>) -> Vec<usize> {
         let submission = Submission { document, ..submission(n, &spec) };
 
         let kind = TaskKind::Replica { service: "qwen".to_owned(), version: 1, has_own_network: false };
-        let admission = Admission { kind, ..Admission::of_submission(&submission, &Extensions::default()) };
-        net.feed_extended(0, Input::Submit(Box::new(submission)), Extensions::of(tags::ADMISSION, &admission));
+        let admission = Admission { kind, ..submission.inferred_admission() };
+        net.feed(0, Input::Submit(Box::new(Submission { admission: Some(Box::new(admission)), ..submission })));
     }
     net.settle();
 

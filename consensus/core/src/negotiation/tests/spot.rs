@@ -3,7 +3,6 @@
 use super::net::Net;
 use super::{submission, task_id};
 use crate::catalogue::{PoolDetails, Update};
-use crate::extension::tags;
 use crate::negotiation::*;
 use cpi::ids::MemberId;
 use cpi::reason::ReasonCode;
@@ -101,7 +100,7 @@ impl Market {
     }
 
     fn history(&self, n: u64) -> SpotHistory {
-        SpotHistory::of(&self.net.nodes[0].disk.rows.get(Row::Task(task_id(n))))
+        self.net.nodes[0].disk.custody[&task_id(n)].facts.spot
     }
 }
 
@@ -286,12 +285,11 @@ fn auto_runs_guaranteed_where_no_spot_is_sold() {
 
 /// The history after a preemption of a task that was resumed with these counts, which a peer may have written.
 fn preempted_after(preemptions: u32, exempt: u32) -> SpotHistory {
-    let (mut market, row) = (Market::new(1, 0), Row::Task(task_id(1)));
+    let mut market = Market::new(1, 0);
     market.spot(1, 8);
     market.net.crash(0);
     let history = SpotHistory { preemptions, exempt, preempted_ms: 1, ..market.history(1) };
-    let rows = &mut market.net.nodes[0].disk.rows;
-    rows.insert(row, rows.get(row).with(tags::SPOT_HISTORY, &history));
+    market.net.nodes[0].disk.custody.get_mut(&task_id(1)).unwrap().facts_mut().spot = history;
     market.net.start(0);
     market.announce();
     market.submit(2, 8, json!({}));

@@ -53,8 +53,9 @@ fn a_start_after_the_deadline_is_refused() {
 fn a_run_is_charged_at_each_hours_price_and_a_plan_compares_the_starts() {
     let mut market = market();
     market.submit(1, 1, json!({ "max_runtime": "3h" }));
-    let lease = market.net.nodes[0].disk.rows.get(Row::Lease(market.run_of(1).unwrap()));
-    let rates: Vec<u64> = ChargingTerms::of(&lease).unwrap().periods(market.price(1)).map(|(_, rate)| rate).collect();
+    let lease = &market.net.nodes[0].disk.leases[&market.run_of(1).unwrap()];
+    let rates: Vec<u64> =
+        lease.facts.charging.as_ref().unwrap().periods(market.price(1)).map(|(_, rate)| rate).collect();
     assert_eq!(rates[..3], [400_000, 100_000, 400_000]);
 
     let Submission { document, need, wishes, .. } = submission(2, &task());

@@ -1,7 +1,7 @@
 //! The owner of a task or operation, as it is stored in the record's `principal` field.
 
 use super::DEFAULT_PROJECT;
-use consensus_core::legacy;
+use consensus_core::admission::{join_owner, split_owner};
 use std::fmt;
 
 /// A user and a project. The stored form is `USER/PROJECT`, or `USER` in the default project, so that the owner is written
@@ -17,14 +17,14 @@ pub struct Owner<'a> {
 impl<'a> Owner<'a> {
     /// Reads the stored form.
     pub fn parse(stored: &'a str) -> Self {
-        let (user, project) = legacy::split_owner(stored);
+        let (user, project) = split_owner(stored);
         Self { user, project }
     }
 }
 
 impl fmt::Display for Owner<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&legacy::join_owner(self.user, self.project))
+        f.write_str(&join_owner(self.user, self.project))
     }
 }
 

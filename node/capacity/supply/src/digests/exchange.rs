@@ -18,8 +18,8 @@ use tokio::task::JoinSet;
 
 /// Not gossip, which would cost each receiver a signature check: a member that the author cannot reach can neither fetch
 /// its pages nor place tasks there, so nothing needs forwarding.
-const REPORT: Endpoint<Encoded, ()> = Endpoint::new("catalogue.report").bytes_max(2 * REPORT_BYTES_MAX, 16);
-const FETCH: Endpoint<Encoded, Encoded> = Endpoint::new("catalogue.fetch")
+const REPORT: Endpoint<Encoded, ()> = Endpoint::new("catalogues.report").bytes_max(2 * REPORT_BYTES_MAX, 16);
+const FETCH: Endpoint<Encoded, Encoded> = Endpoint::new("catalogues.fetch")
     .timeout(Duration::from_millis(FETCH_TIMEOUT_MS - 500))
     .bytes_max(FETCH_BYTES_MAX, FETCH_BYTES_MAX);
 /// Maximum concurrent fetches.

@@ -12,13 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 impl Hosts {
-    pub(super) fn is_replica(&self, lease: &LeaseRecord) -> bool {
-        let stored = self.negotiation.read_model().records().run_kind(lease.attempt);
-        let implied = || read_document(&lease.document).ok().as_ref().map(RunKind::implied_by);
-
-        matches!(stored.or_else(implied), Some(RunKind::Replica { .. }))
-    }
-
     /// Serves the endpoint that origins poll.
     pub fn serve_departures(self: &Arc<Self>, mesh: &MeshHandle) {
         mesh.serve(DEPARTURES, Arc::downgrade(self), |hosts, origin, tasks| async move {

@@ -3,6 +3,7 @@
 use super::host::MACHINE;
 use super::{Hosts, Machine, key_of, reason_of, unstored};
 use adapter_contract::host::{HostRequest, Severity};
+use consensus_core::admission::RunKind;
 use consensus_core::negotiation::{Attempt, HostInput, Input, LeasePhase, LeaseRecord, RunNotice, TakenChips};
 use node_api::hosts::HostState;
 use node_api::problem::ApiError;

@@ -115,19 +115,19 @@ impl Accounts {
     /// The owner of a task, if it was submitted here. Blocks.
     fn task_owner(&self, task: TaskId) -> Result<Option<TaskOwner>, ApiError> {
         let entry = self.store.tasks.task(task).map_err(internal)?.filter(|entry| entry.custody.origin == self.me);
-        Ok(entry.map(|entry| self.store.tasks.admission(&entry).owner))
+        Ok(entry.map(|entry| entry.record.admission.owner))
     }
 
     /// Reads the ceiling of a task, if it has one. `open` are its runs without a final receipt. Blocks.
     pub(super) fn quoted_terms(&self, entry: &TaskEntry, open: &[&RunCost]) -> Result<Option<QuotedTerms>, ApiError> {
         let task = entry.record.task;
-        let extensions = self.store.tasks.records().task_extensions(task).map_err(internal)?;
-        let admission = Admission::of_task(&entry.record, &extensions);
-        let Some(ceiling) = Ceiling::of(task, &admission, &extensions) else { return Ok(None) };
+        let facts = self.store.tasks.records().task_facts(task).map_err(internal)?;
+        let admission = &entry.record.admission;
+        let Some(ceiling) = Ceiling::of(task, admission, &facts) else { return Ok(None) };
 
         let mut terms = QuotedTerms {
             ceiling,
-            owner: admission.owner,
+            owner: admission.owner.clone(),
             holder: entry.custody.holder(),
             ended: BTreeMap::new(),
             ended_ms: 0,

@@ -95,7 +95,7 @@ impl Accounts {
         let Some(entry) = self.store.tasks.task(task).map_err(internal)? else { return Ok(TaskTerms::default()) };
         let is_new = known.is_none();
         let mut terms = known.unwrap_or_else(|| TaskTerms {
-            time: self.store.tasks.admission(&entry).needs.run_time(&entry.record.need),
+            time: entry.record.admission.needs.run_time(&entry.record.need),
             budget: entry.record.read().ok().and_then(|(spec, _)| spec.budget),
             ..TaskTerms::default()
         });

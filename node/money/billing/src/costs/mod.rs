@@ -88,7 +88,7 @@ impl Accounts {
         let frozen_at = since_start.iter().find(|event| event.kind == EventKind::Frozen).map(|event| event.at);
 
         let stopped_by = task.custody.cancel.as_ref().map(|cancel| {
-            let time = self.store.tasks.admission(&task).needs.run_time(&task.record.need);
+            let time = task.record.admission.needs.run_time(&task.record.need);
             Timestamp(cancel.at.0.saturating_add(time.stop_ms)).min(now())
         });
         frozen_at.into_iter().chain(stopped_by).min()

@@ -10,7 +10,6 @@ use crate::store::Rows;
 use crate::{Credit, internal};
 use adapter_contract::contract::LogStream;
 use consensus_base::time::Timestamp;
-use consensus_core::extension::tags;
 use consensus_core::negotiation::{Pin, TaskState};
 use consensus_credit::probe::{Resources, Verdict, judge};
 use consensus_credit::{Citation, Subject};
@@ -119,7 +118,7 @@ impl Credit {
     pub(crate) async fn follow_probes(&self) {
         // Older releases stored no pin, so a task of theirs that is not bound could go anywhere.
         let records = self.parts.negotiation.read_model().records();
-        let is_pinned = |task| records.task_extensions(task).is_ok_and(|stored| stored.get(tags::PIN).is_some());
+        let is_pinned = |task| records.task_facts(task).is_ok_and(|facts| facts.pin.is_some());
         let is_unbound = |task| matches!(self.parts.negotiation.read_model().task(task), Ok(Some(it)) if it.custody.binding.is_none());
         for probe in self.state().probes.values() {
             if probe.is_running() && is_unbound(probe.task) && !is_pinned(probe.task) {

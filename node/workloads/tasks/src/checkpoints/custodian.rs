@@ -8,7 +8,6 @@ use crate::negotiation::TaskEntry;
 use crate::records::TaskRecordsError;
 use crate::records::copies::CopyState;
 use crate::run_peers::{RunStatus, not_bound};
-use consensus_core::extension::tags;
 use consensus_core::negotiation::{Attempt, CheckpointMark, RunNote, TaskState, read_document};
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::units::ByteSize;
@@ -284,10 +283,9 @@ impl TaskCheckpoints {
         fence: Option<Fence>,
         bytes: u64,
     ) -> Result<(), TaskRecordsError> {
-        let priced = self.records().task_extensions(task)?.get(tags::CHECKPOINT_EGRESS_RUN);
         let Some(custody) = self.records().custody(task)? else { return Ok(()) };
         let charged = fence.filter(|fence| {
-            priced == Some(*fence)
+            custody.facts.checkpoint_egress_run == Some(*fence)
                 && custody.origin == self.peers.mesh.me()
                 && RunStatus::of(&custody, from, *fence) == RunStatus::Bound
         });

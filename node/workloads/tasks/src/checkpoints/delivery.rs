@@ -55,9 +55,8 @@ impl TaskCheckpoints {
     fn running_with_volumes(&self) -> Vec<TaskId> {
         let read_model = self.peers.negotiation.read_model();
         let me = self.peers.mesh.me();
-        let is_wanted = |task: TaskEntry| {
-            task.custody.written.member == me && keeps_work_in_volumes(&read_model.admission(&task).needs)
-        };
+        let is_wanted =
+            |task: TaskEntry| task.custody.written.member == me && keeps_work_in_volumes(&task.record.admission.needs);
 
         let mut tasks = read_model.ids_before(|state| state == TaskState::Running, None, usize::MAX);
         tasks.retain(|id| read_model.task(*id).ok().flatten().is_some_and(is_wanted));

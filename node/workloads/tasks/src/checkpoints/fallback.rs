@@ -142,8 +142,8 @@ async fn fetch(
 
 impl TaskCheckpoints {
     pub(super) fn chosen_fallback(&self, task: TaskId) -> Result<Option<Fallback>, String> {
-        let extensions = self.records().task_extensions(task).map_err(|error| error.to_string())?;
-        Ok(Fallback::chosen(&extensions))
+        let facts = self.records().task_facts(task).map_err(|error| error.to_string())?;
+        Ok(facts.chosen_fallback().cloned())
     }
 
     /// Serves [`RESUMING`].

@@ -100,7 +100,7 @@ fn not_saving(service: &TaskService) -> Result<Vec<Fault>, RepairError> {
 fn why_not_saving(service: &TaskService, task: &TaskEntry) -> Result<Option<String>, RepairError> {
     let id = task.record.task;
     let document = &task.record.document;
-    if !service.read_model().admission(task).needs.features.contains(JobFeatures::CHECKPOINTS) {
+    if !task.record.admission.needs.features.contains(JobFeatures::CHECKPOINTS) {
         return Ok(None);
     }
 

@@ -4,7 +4,6 @@ use super::{RepairError, Subject};
 use crate::checkpoints::internal;
 use crate::service::TaskService;
 use consensus_base::time::Timestamp;
-use consensus_core::extension::tags;
 use cpi::ids::{MemberId, TaskId};
 use node_api::problem::ApiError;
 use node_api::storage::ResultsView;
@@ -35,7 +34,7 @@ impl TaskService {
 
         view.expires_at = self.expiry_ms(&task)?.map(time);
         view.fetched = task.custody.closed && self.is_fetched(&task)?;
-        view.copies_charged = records.task_extensions(id)?.get(tags::CHECKPOINT_EGRESS_RUN).is_some();
+        view.copies_charged = task.custody.facts.checkpoint_egress_run.is_some();
 
         let regions = |members: Vec<MemberId>| members.into_iter().map(|it| self.parts.members.region(it)).collect();
         let survey = self.survey(&task.custody).await?;

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, oneshot};
 
-const DEFERRED: Table<TaskId, (Row, Snapshot)> = Table::bincode::<1>(tables::DEFERRED_TASKS);
+const DEFERRED: Table<TaskId, (Row, Snapshot)> = Table::bincode::<2>(tables::DEFERRED_TASKS);
 
 /// Resolves once a change is on disk.
 pub(crate) struct Written(oneshot::Receiver<Result<(), StoreError>>);

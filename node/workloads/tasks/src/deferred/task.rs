@@ -39,7 +39,23 @@ pub(crate) struct Row {
     pub failure: Option<Reason>,
     /// Who requested the latest cancellation.
     pub cancelled_by: Option<String>,
+    #[serde(with = "events_as_json")]
     pub events: Vec<TaskEvent>,
+}
+
+/// The row is bincode, because it is rewritten often and the schedule of an array is large. Events leave out the fields
+/// that have their defaults, which bincode cannot read, so they are nested as JSON text.
+mod events_as_json {
+    use super::TaskEvent;
+    use serde::{Deserialize as _, Deserializer, Serializer, de, ser};
+
+    pub fn serialize<S: Serializer>(events: &[TaskEvent], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&serde_json::to_string(events).map_err(ser::Error::custom)?)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<TaskEvent>, D::Error> {
+        serde_json::from_str(&String::deserialize(deserializer)?).map_err(de::Error::custom)
+    }
 }
 
 /// An array, or a single task that waits for others.

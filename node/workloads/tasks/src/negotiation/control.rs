@@ -6,7 +6,6 @@ use crate::admission::Slot;
 use consensus_base::time::Now;
 use consensus_core::admission::Guest;
 use consensus_core::custody::Durability;
-use consensus_core::extension::Extended;
 use consensus_core::negotiation::{
     Experience, Input, Negotiator, OriginStats, PlanRequest, PlanResult, ProviderStats, Submission,
 };
@@ -21,7 +20,7 @@ type Update = Box<dyn FnOnce(&mut Negotiator, Now) + Send>;
 /// A request to the driver.
 pub(super) enum Control {
     Submit(Box<SubmitRequest>, BatchSize),
-    Plan(String, Option<Guest>, Box<PlanRequest>, oneshot::Sender<Extended<PlanResult>>),
+    Plan(String, Option<Guest>, Box<PlanRequest>, oneshot::Sender<PlanResult>),
     Cancel(TaskId, String, oneshot::Sender<()>),
     Feed(Box<Input>),
     Switch(Switch, oneshot::Sender<()>),
@@ -35,7 +34,7 @@ pub(super) enum Control {
 
 /// A new task, and the caller that waits for it to be stored.
 pub(super) struct SubmitRequest {
-    pub submission: Extended<Submission>,
+    pub submission: Submission,
     pub trace: TraceId,
     /// An admitted task comes with its slot and the time at which it was sent.
     pub slot: Option<(Slot, Instant)>,

@@ -3,8 +3,7 @@
 
 use super::PeerSender;
 use super::replicas::Replicas;
-use consensus_core::custody::{Message, seal_extended_frames};
-use consensus_core::extension::Extended;
+use consensus_core::custody::{Message, seal_frames};
 use consensus_core::negotiation::PersistId;
 use cpi::ids::MemberId;
 use node_mesh::StreamClass;
@@ -14,17 +13,13 @@ use std::time::Instant;
 /// Unsent messages to custodians.
 #[derive(Default)]
 pub struct CustodyFrames {
-    ready: BTreeMap<MemberId, Vec<Extended<Message>>>,
-    held: VecDeque<(PersistId, MemberId, Extended<Message>)>,
+    ready: BTreeMap<MemberId, Vec<Message>>,
+    held: VecDeque<(PersistId, MemberId, Message)>,
 }
 
 impl CustodyFrames {
     /// Queues a message. If `after` is set, the message waits until that write is durable.
     pub fn push(&mut self, to: MemberId, message: Message, after: Option<PersistId>) {
-        self.push_extended(to, message.into(), after);
-    }
-
-    pub(super) fn push_extended(&mut self, to: MemberId, message: Extended<Message>, after: Option<PersistId>) {
         match after {
             Some(after) => self.held.push_back((after, to, message)),
             None => self.ready.entry(to).or_default().push(message),
@@ -53,7 +48,7 @@ impl CustodyFrames {
     /// Sends all ready messages. A frame that cannot be queued is dropped; the protocol's timers resend its messages.
     pub fn flush(&mut self, peers: &dyn PeerSender) {
         for (to, messages) in std::mem::take(&mut self.ready) {
-            let mut frames = seal_extended_frames(&messages).into_iter();
+            let mut frames = seal_frames(&messages).into_iter();
             if let Err(error) = frames.try_for_each(|frame| peers.send_frame(to, StreamClass::Custody, frame.into())) {
                 tracing::debug!(member = %to, %error, "failed to send custody frame");
             }

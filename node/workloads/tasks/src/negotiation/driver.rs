@@ -32,11 +32,9 @@ use arc_swap::ArcSwap;
 use consensus_base::time::{Monotonic, Now};
 use consensus_core::custody;
 use consensus_core::custody::Durability;
-use consensus_core::extension::{Extended, Extensions, tags};
+use consensus_core::negotiation::Notice;
 use consensus_core::negotiation::recovery::submission_proof;
-use consensus_core::negotiation::{
-    Attempt, Digest, Input, Message, Negotiator, PersistId, PlanResult, Record, RowExtensions,
-};
+use consensus_core::negotiation::{Attempt, Digest, Input, Message, Negotiator, PersistId, PlanResult, Record};
 use consensus_store::StoreError;
 use cpi::ids::{MemberId, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -126,20 +124,19 @@ pub(super) struct Driver {
     pub(super) copies: Copies,
     pub(super) stop: CancellationToken,
     pub(super) traces: Traces,
-    pub(super) loopback: VecDeque<Extended<Message>>,
+    pub(super) loopback: VecDeque<Message>,
     pub(super) held: DeferredMessages,
     pub(super) writing: Vec<Record>,
-    pub(super) writing_extensions: RowExtensions,
     /// How long `writing` may wait for its sync.
     pub(super) sync_delay: Duration,
     pub(super) statements: Statements,
     pub(super) written: PersistId,
     pub(super) synced: PersistId,
-    pub(super) unsynced: VecDeque<(PersistId, (Vec<Record>, RowExtensions))>,
+    pub(super) unsynced: VecDeque<(PersistId, Vec<Record>)>,
     pub(super) submits: BTreeMap<TaskId, oneshot::Sender<Result<Durability, Reason>>>,
     pub(super) batch: Batch<SubmitRequest>,
     pub(super) undecided: Undecided,
-    pub(super) plans: BTreeMap<PlanId, oneshot::Sender<Extended<PlanResult>>>,
+    pub(super) plans: BTreeMap<PlanId, oneshot::Sender<PlanResult>>,
     pub(super) runs: mpsc::Sender<RunCommand>,
     pub(super) orders: ExecutorQueue,
     pub(super) switched: Vec<(Switch, oneshot::Sender<()>)>,
@@ -161,8 +158,8 @@ enum LoopEvent {
     Stop,
     Synced(Result<PersistId, StoreError>),
     Message(Incoming),
-    Custody(MemberId, Box<Extended<custody::Message>>),
-    Notice((MemberId, Extensions)),
+    Custody(MemberId, Box<custody::Message>),
+    Notice((MemberId, Notice)),
     Report(RunReport),
     Fetched(Fetched),
     Control(Control),
@@ -275,12 +272,10 @@ impl Driver {
             }
             LoopEvent::Message(incoming) => self.message(incoming),
             LoopEvent::Custody(from, message) => {
-                let Extended { value, extensions, .. } = *message;
-                self.replicas.received(Instant::now(), from, &value);
-                let input = Input::Custody { from, message: Box::new(value) };
-                self.update(|machine, now| machine.handle_extended(now, input, extensions));
+                self.replicas.received(Instant::now(), from, &message);
+                self.input(Input::Custody { from, message });
             }
-            LoopEvent::Notice((from, notice)) => self.update(|machine, now| machine.handle_notice(now, from, &notice)),
+            LoopEvent::Notice((from, notice)) => self.update(|machine, now| machine.handle_notice(now, from, notice)),
             LoopEvent::Report(report) => {
                 if let Some(observer) = &self.records.observer {
                     observer.reported(report.key, &report.state);
@@ -309,9 +304,7 @@ impl Driver {
                 self.plans.retain(|_, waiting| !waiting.is_closed());
                 self.plans.insert(request.plan, answer);
 
-                let extensions = guest.map(|guest| Extensions::of(tags::GUEST, &guest)).unwrap_or_default();
-                let plan = Input::ProjectPlan(project, request);
-                self.update(|machine, now| machine.handle_extended(now, plan, extensions));
+                self.input(Input::ProjectPlan(project, guest, request));
             }
             Control::Cancel(task, principal, answer) => {
                 self.input(Input::Cancel { task, principal });
@@ -359,8 +352,7 @@ impl Driver {
     }
 
     fn submit(&mut self, request: SubmitRequest) {
-        let SubmitRequest { submission, trace, slot, response } = request;
-        let Extended { value: submission, extensions: tags, .. } = submission;
+        let SubmitRequest { mut submission, trace, slot, response } = request;
         let task = submission.task;
         if self.submits.contains_key(&task) {
             // The first submission is not durable yet. Its response belongs to its own caller, even if that
@@ -377,9 +369,8 @@ impl Driver {
             self.undecided.insert(task, slot, since);
         }
 
-        let proof = submission_proof(&self.seal.key, task, &submission.principal, &submission.document);
-        self.machine.handle_extended(self.now(), Input::Submit(Box::new(submission)), tags.with_all(&proof));
-        self.perform();
+        submission.proof = Some(submission_proof(&self.seal.key, task, &submission.principal, &submission.document));
+        self.input(Input::Submit(Box::new(submission)));
     }
 
     fn message(&mut self, incoming: Incoming) {
@@ -394,14 +385,14 @@ impl Driver {
             let (trace, class) = (self.traces.of(attempt.task), incoming.message.class());
             tracing::debug!(%trace, task_id = %attempt.task, fence = %attempt.fence, member = %incoming.from, ?class, "received task message from peer");
         }
-        let Incoming { from, message, extensions, signed, .. } = incoming;
+        let Incoming { from, message, signed, .. } = incoming;
         if let Message::Renewed(renewed) = &message {
             tracing::debug!(target: "lease_renewal", member = %from, round = renewed.round, "leases renewed");
         }
         let statement =
             signed.inspect(|signed| self.statements.received(from, &message, signed)).zip(message.attempt());
         let before = self.writing.len();
-        self.update(|machine, now| machine.handle_extended(now, Input::Message { from, message }, extensions));
+        self.input(Input::Message { from, message });
         if let Some((signed, run)) = statement {
             self.statements.handled(from, run, signed, &self.writing[before..]);
         }

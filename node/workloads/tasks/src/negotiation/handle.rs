@@ -13,7 +13,6 @@ use consensus_base::shared::Shared;
 use consensus_base::time::Now;
 use consensus_core::admission::Guest;
 use consensus_core::custody::Durability;
-use consensus_core::extension::{Extended, Extensions};
 use consensus_core::negotiation::{
     Experience, Input, Negotiator, OriginStats, PlanRequest, PlanResult, ProviderStats, Submission,
 };
@@ -88,15 +87,14 @@ impl NegotiationHandle {
 
     /// Submits a task. Returns once it is on disk, with the durability that it reached.
     pub async fn submit(&self, submission: Submission) -> Result<Durability, SubmitError> {
-        self.submit_admitted(submission, None, Extensions::default(), BatchSize::ONE).await
+        self.submit_admitted(submission, None, BatchSize::ONE).await
     }
 
-    /// Like [`Self::submit`]. The task gets `tags`, and holds `slot` until its first decision.
+    /// Like [`Self::submit`]. The task holds `slot` until its first decision.
     pub(crate) async fn submit_admitted(
         &self,
         mut submission: Submission,
         slot: Option<Slot>,
-        tags: Extensions,
         batch: BatchSize,
     ) -> Result<Durability, SubmitError> {
         self.check_open().map_err(SubmitError::Refused)?;
@@ -109,7 +107,7 @@ impl NegotiationHandle {
 
         let (response, waiting) = oneshot::channel();
         let request = SubmitRequest {
-            submission: Extended::new(submission, tags),
+            submission,
             trace: TraceId::current(),
             slot: slot.map(|slot| (slot, Instant::now())),
             response,
@@ -120,7 +118,7 @@ impl NegotiationHandle {
 
     /// Collects offers and refusals for a task without submitting it.
     pub async fn plan(&self, request: PlanRequest) -> Result<PlanResult, HandleError> {
-        Ok(self.plan_in(DEFAULT_PROJECT, None, request).await?.value)
+        self.plan_in(DEFAULT_PROJECT, None, request).await
     }
 
     /// Like [`Self::plan`], among the pools that the budgets of `project` allow, and that have not banned `guest`.
@@ -129,7 +127,7 @@ impl NegotiationHandle {
         project: &str,
         guest: Option<Guest>,
         mut request: PlanRequest,
-    ) -> Result<Extended<PlanResult>, HandleError> {
+    ) -> Result<PlanResult, HandleError> {
         if let Some(scorer) = &self.scorer {
             request.scores = scorer.ask(&request.need, &request.wishes, self.pools()).await;
         }

@@ -10,8 +10,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_base::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::custody;
-use consensus_core::extension::{Extended, Extensions};
-use consensus_core::negotiation::{Attempt, Decline, Message, MessageClass, SignedStatement, open_extended_frame};
+use consensus_core::negotiation::Cause;
+use consensus_core::negotiation::Notice;
+use consensus_core::negotiation::{Attempt, Decline, Message, MessageClass, SignedStatement, open_frame};
 use cpi::ids::{ContentDigest, MemberId};
 use cpi::reason::{Reason, ReasonCode};
 use node_membership::known::KnownMembers;
@@ -41,8 +42,6 @@ pub struct Incoming {
     pub from: MemberId,
     /// The decoded message.
     pub message: Message,
-    /// Its extensions.
-    pub extensions: Extensions,
     /// Its signed form, if it is a statement.
     pub signed: Option<SignedStatement>,
     /// Arrival time.
@@ -55,8 +54,8 @@ pub struct Incoming {
 pub struct Queues {
     pub(super) asks: Arc<PeerQueue<Incoming>>,
     pub(super) contracts: Arc<PeerQueue<Incoming>>,
-    pub(super) custody: Arc<PeerQueue<(MemberId, Extended<custody::Message>)>>,
-    pub(super) notices: Arc<PeerQueue<(MemberId, Extensions)>>,
+    pub(super) custody: Arc<PeerQueue<(MemberId, custody::Message)>>,
+    pub(super) notices: Arc<PeerQueue<(MemberId, Notice)>>,
     pub(super) answer: Arc<OnceLock<Responder>>,
 }
 
@@ -84,8 +83,8 @@ pub struct Inbox {
     members: KnownMembers,
     asks: Arc<PeerQueue<Incoming>>,
     contracts: Arc<PeerQueue<Incoming>>,
-    custody: Arc<PeerQueue<(MemberId, Extended<custody::Message>)>>,
-    notices: Arc<PeerQueue<(MemberId, Extensions)>>,
+    custody: Arc<PeerQueue<(MemberId, custody::Message)>>,
+    notices: Arc<PeerQueue<(MemberId, Notice)>>,
     answer: Arc<OnceLock<Responder>>,
     stats: InboxStats,
     held: std::sync::RwLock<Vec<HeldFolders>>,
@@ -148,7 +147,7 @@ impl Inbox {
     }
 
     fn take(&self, from: MemberId, frame: &[u8]) {
-        let opened = match open_extended_frame(self.me, frame, |envelope| self.verify(from, envelope)) {
+        let opened = match open_frame(self.me, frame, |envelope| self.verify(from, envelope)) {
             Ok(opened) => opened,
             Err(error) => {
                 self.stats.refused.fetch_add(1, Ordering::Relaxed);
@@ -157,7 +156,9 @@ impl Inbox {
             }
         };
         self.count_unreadable(from, opened.unreadable);
-        if !opened.notice.is_empty() && self.notices.try_send(from, (from, opened.notice)).is_err() {
+        if let Some(notice) = opened.notice
+            && self.notices.try_send(from, (from, notice)).is_err()
+        {
             self.stats.dropped.fetch_add(1, Ordering::Relaxed);
         }
         for attempt in opened.foreign_asks {
@@ -166,7 +167,7 @@ impl Inbox {
         }
         let (at, trace) = (Instant::now(), TraceId::current());
         let mut sought = 0;
-        for (Extended { value: message, extensions, .. }, signed) in opened.messages {
+        for (message, signed) in opened.messages {
             let message = match message {
                 Message::Seek(about, contents) => {
                     sought += 1;
@@ -179,7 +180,7 @@ impl Inbox {
             };
             let is_ask = message.class() == MessageClass::Question;
             let queue = if is_ask { &self.asks } else { &self.contracts };
-            match queue.try_send(from, Incoming { from, message, extensions, signed, at, trace }) {
+            match queue.try_send(from, Incoming { from, message, signed, at, trace }) {
                 Ok(()) => {}
                 Err(incoming) if is_ask => self.shed(incoming),
                 Err(_) => {
@@ -198,7 +199,7 @@ impl Inbox {
 
     /// Custody frames are unsigned: the stream authenticates the sender.
     fn take_custody(&self, from: MemberId, frame: &[u8]) {
-        match custody::open_extended_frame(from, frame) {
+        match custody::open_frame(from, frame) {
             Ok((messages, unreadable)) => {
                 self.count_unreadable(from, unreadable);
                 for message in messages {
@@ -232,16 +233,25 @@ impl Inbox {
         };
         let looked_up = contents.into_iter().map(|content| (content, has(&content)));
         let message = Message::Has(about, looked_up.collect());
-        send_now(answering.peers.as_ref(), &answering.seal, origin, &[message.into()]);
+        send_now(answering.peers.as_ref(), &answering.seal, origin, &[message]);
     }
 
     /// Declines an ask without involving the driver.
     fn decline(&self, origin: MemberId, attempt: Attempt, reason: Reason, retry_after_ms: u64) {
         let Some(answering) = self.answer.get() else { return };
         let Attempt { task, fence } = attempt;
-        let decline = Decline { task, fence, origin, reason, retry_after_ms, status: Vec::new(), counter: None };
+        let decline = Decline {
+            task,
+            fence,
+            origin,
+            reason,
+            retry_after_ms,
+            status: Vec::new(),
+            counter: None,
+            cause: Cause::Other,
+        };
         let message = Message::Decline(Box::new(decline));
-        send_now(answering.peers.as_ref(), &answering.seal, origin, &[message.into()]);
+        send_now(answering.peers.as_ref(), &answering.seal, origin, &[message]);
     }
 }
 

@@ -1,7 +1,6 @@
 //! Run orders and messages held back until the write that they depend on is durable. None waits for a later write.
 
 use consensus_base::time::Monotonic;
-use consensus_core::extension::Extended;
 use consensus_core::negotiation::{Attempt, Message, PersistId, RunOrder};
 use cpi::ids::MemberId;
 use std::collections::BTreeMap;
@@ -82,19 +81,19 @@ impl ExecutorQueue {
 /// Messages held back until the write that they depend on is durable.
 #[derive(Default)]
 pub struct DeferredMessages {
-    waiting: BTreeMap<(PersistId, u64), (MemberId, Extended<Message>)>,
+    waiting: BTreeMap<(PersistId, u64), (MemberId, Message)>,
     counted: u64,
 }
 
 impl DeferredMessages {
     /// Holds a message until the write `after` is durable.
-    pub fn push(&mut self, after: PersistId, to: MemberId, message: Extended<Message>) {
+    pub fn push(&mut self, after: PersistId, to: MemberId, message: Message) {
         self.counted += 1;
         self.waiting.insert((after, self.counted), (to, message));
     }
 
     /// Removes and returns the next message whose write is durable.
-    pub fn pop(&mut self, synced: PersistId) -> Option<(MemberId, Extended<Message>)> {
+    pub fn pop(&mut self, synced: PersistId) -> Option<(MemberId, Message)> {
         let ready = self.waiting.first_key_value().is_some_and(|((after, _), _)| *after <= synced);
         ready.then(|| self.waiting.pop_first()).flatten().map(|(_, held)| held)
     }
@@ -148,10 +147,10 @@ mod tests {
     #[test]
     fn a_message_waits_for_its_own_persist_only() {
         let mut held = DeferredMessages::default();
-        held.push(PersistId(9), MemberId(1), Message::Bound(run(1)).into());
-        held.push(PersistId(3), MemberId(1), Message::Bound(run(2)).into());
+        held.push(PersistId(9), MemberId(1), Message::Bound(run(1)));
+        held.push(PersistId(3), MemberId(1), Message::Bound(run(2)));
         assert!(held.pop(PersistId(2)).is_none());
-        assert!(matches!(held.pop(PersistId(3)), Some((_, Extended { value: Message::Bound(a), .. })) if a == run(2)));
+        assert!(matches!(held.pop(PersistId(3)), Some((_, Message::Bound(a))) if a == run(2)));
         assert!(held.pop(PersistId(8)).is_none());
         assert!(held.pop(PersistId(9)).is_some());
     }

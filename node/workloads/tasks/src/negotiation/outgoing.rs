@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use consensus_base::envelope::{Envelope, Federation, StatementKind};
-use consensus_core::extension::{Extended, Extensions};
-use consensus_core::negotiation::{Message, MessageClass, Progress, notice_frame, seal_extended_frames};
+use consensus_core::negotiation::Notice;
+use consensus_core::negotiation::{Message, MessageClass, Progress, notice_frame, seal_frames};
 use cpi::ids::MemberId;
 use ed25519_dalek::SigningKey;
 use node_mesh::{MeshError, MeshHandle, StreamClass};
@@ -56,17 +56,17 @@ impl FrameSigner {
 }
 
 /// Packs, signs and queues messages to one peer. Returns false if any frame could not be queued.
-pub fn send_now(peers: &dyn PeerSender, seal: &FrameSigner, to: MemberId, messages: &[Extended<Message>]) -> bool {
-    let class = match messages.first().map(|message| message.value.class()) {
+pub fn send_now(peers: &dyn PeerSender, seal: &FrameSigner, to: MemberId, messages: &[Message]) -> bool {
+    let class = match messages.first().map(|message| message.class()) {
         Some(MessageClass::RunEvent) => StreamClass::RunEvents,
         _ => StreamClass::Negotiation,
     };
-    let frames = seal_extended_frames(to, messages, |body| seal.seal(body));
+    let frames = seal_frames(to, messages, |body| seal.seal(body));
     frames.into_iter().all(|frame| peers.send_frame(to, class, frame.into()).is_ok())
 }
 
 /// Queues a notice. If it is lost, the state machine repeats it.
-pub(super) fn send_notice(peers: &dyn PeerSender, to: MemberId, notice: Extensions) {
+pub(super) fn send_notice(peers: &dyn PeerSender, to: MemberId, notice: &Notice) {
     if let Err(error) = peers.send_frame(to, StreamClass::Negotiation, notice_frame(notice).into()) {
         tracing::debug!(member = %to, %error, "failed to send notice");
     }
@@ -76,7 +76,7 @@ pub(super) fn send_notice(peers: &dyn PeerSender, to: MemberId, notice: Extensio
 struct Lane {
     due: Instant,
     /// Each message with the time when it was queued.
-    by_trace: BTreeMap<TraceId, Vec<(Instant, Extended<Message>)>>,
+    by_trace: BTreeMap<TraceId, Vec<(Instant, Message)>>,
 }
 
 /// Messages to send at the end of the current tick, or shortly after.
@@ -87,17 +87,17 @@ pub struct Outgoing {
 
 impl Outgoing {
     /// Queues a message that belongs to the request `trace`.
-    pub fn push(&mut self, to: MemberId, trace: TraceId, message: Extended<Message>) {
-        if let Message::Renew(renew) = &message.value {
+    pub fn push(&mut self, to: MemberId, trace: TraceId, message: Message) {
+        if let Message::Renew(renew) = &message {
             tracing::debug!(target: "lease_renewal", member = %to, round = renew.round, "requesting lease renewal");
         }
-        let (now, run_event) = (Instant::now(), message.value.class() == MessageClass::RunEvent);
-        let is_start = matches!(message.value, Message::Progress(_, Progress::Started { .. }));
+        let (now, run_event) = (Instant::now(), message.class() == MessageClass::RunEvent);
+        let is_start = matches!(message, Message::Progress(_, Progress::Started { .. }));
         let due = if is_start { now + STARTED_WAIT } else { now };
         let lane = self.by_lane.entry((to, run_event)).or_insert_with(|| Lane { due, by_trace: BTreeMap::new() });
         lane.due = lane.due.min(due);
         // The peer remembers the trace from its first message about a task, so only that one is worth another frame.
-        let is_first = matches!(message.value, Message::Ask(_) | Message::Award(_) | Message::Adopt(_));
+        let is_first = matches!(message, Message::Ask(_) | Message::Award(_) | Message::Adopt(_));
         let frames_max = if is_first { TRACES_PER_TICK } else { 1 };
         let room = lane.by_trace.len() < frames_max || lane.by_trace.contains_key(&trace);
         lane.by_trace.entry(if room { trace } else { TraceId::NONE }).or_default().push((now, message));
@@ -109,7 +109,7 @@ impl Outgoing {
     }
 
     /// Sends the messages to each peer for which one is due. Returns the batches that could not be sent in full.
-    pub fn flush(&mut self, peers: &dyn PeerSender, seal: &FrameSigner) -> Vec<(MemberId, Vec<Extended<Message>>)> {
+    pub fn flush(&mut self, peers: &dyn PeerSender, seal: &FrameSigner) -> Vec<(MemberId, Vec<Message>)> {
         let (now, mut unsent) = (Instant::now(), Vec::new());
         for ((to, _), lane) in self.by_lane.extract_if(.., |_, lane| lane.due <= now) {
             for (trace, queued) in lane.by_trace {
@@ -124,8 +124,8 @@ impl Outgoing {
 }
 
 /// Adds the time that the report of a start has `waited` to the age that it states.
-fn aged(mut message: Extended<Message>, waited: Duration) -> Extended<Message> {
-    if let Message::Progress(_, Progress::Started { since_ms }) = &mut message.value {
+fn aged(mut message: Message, waited: Duration) -> Message {
+    if let Message::Progress(_, Progress::Started { since_ms }) = &mut message {
         *since_ms += waited.as_millis() as u64;
     }
     message

@@ -98,9 +98,8 @@ pub fn start_prepared(
     let parts = NegotiationParts { config: super::flaw::planted(parts.config), ..parts };
     let incarnation = parts.records.next_incarnation()?;
     let restored = parts.records.restore()?;
-    let extensions = parts.records.restore_extensions(&restored)?;
     if let Some(observer) = &parts.records.observer {
-        observer.restored_extended(&restored, &extensions);
+        observer.restored(&restored);
     }
     let configured: BTreeMap<String, bool> =
         parts.pools.iter().map(|pool| (pool.spec.name.clone(), pool.spec.cordoned)).collect();
@@ -160,7 +159,6 @@ pub fn start_prepared(
         loopback: VecDeque::new(),
         held: DeferredMessages::default(),
         writing: Vec::new(),
-        writing_extensions: Default::default(),
         sync_delay: super::urgency::LATER,
         statements: Default::default(),
         written: PersistId(0),
@@ -198,7 +196,7 @@ pub fn start_prepared(
     }
     prepare(&mut driver.machine);
     settings.into_iter().for_each(|input| driver.input(input));
-    driver.machine.restore_extended(now, restored, &extensions);
+    driver.machine.restore(now, restored);
     driver.input(Input::Pools(parts.pools));
     driver.input(Switch::Draining { on: draining }.input());
     for (pool, on) in cordons {

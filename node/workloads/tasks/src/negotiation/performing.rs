@@ -9,9 +9,8 @@ use super::urgency::{LATER, sync_delay};
 use crate::records::TaskRecords;
 use consensus_base::time::Monotonic;
 use consensus_core::custody::Durability;
-use consensus_core::extension::Extended;
 use consensus_core::negotiation::{
-    Action, AskMode, Attempt, FileRef, Input, Message, Output, PersistId, Record, RunGrant, RunOrder,
+    Action, AskMode, Attempt, FileRef, Input, Message, PersistId, Record, RunGrant, RunOrder,
 };
 use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
@@ -26,14 +25,14 @@ impl Driver {
     /// Performs all pending actions and delivers messages that this node sent to itself. Never blocks.
     pub(super) fn perform(&mut self) {
         loop {
-            let Some(Output { action, extensions, rows, .. }) = self.machine.poll_output() else {
-                if let Some(Extended { value: message, extensions, .. }) = self.loopback.pop_front() {
-                    self.machine.handle_extended(self.now(), Input::Message { from: self.me, message }, extensions);
+            let Some(action) = self.machine.poll_action() else {
+                if let Some(message) = self.loopback.pop_front() {
+                    self.machine.handle(self.now(), Input::Message { from: self.me, message });
                     continue;
                 }
                 match self.machine.poll_notice() {
-                    Some((to, notice)) if to == self.me => self.machine.handle_notice(self.now(), to, &notice),
-                    Some((to, notice)) => send_notice(self.peers.as_ref(), to, notice),
+                    Some((to, notice)) if to == self.me => self.machine.handle_notice(self.now(), to, notice),
+                    Some((to, notice)) => send_notice(self.peers.as_ref(), to, &notice),
                     None => return,
                 }
                 continue;
@@ -44,32 +43,25 @@ impl Driver {
                     self.undecided.observe(&records, self.machine.directory());
                     self.sync_delay = self.sync_delay.min(sync_delay(self.me, &records));
                     self.writing.extend(records);
-                    self.writing_extensions.append(rows);
                 }
                 Action::Send { to, message, after } => match after.filter(|after| *after > self.synced) {
-                    Some(after) => self.held.push(after, to, Extended::new(message, extensions)),
-                    None => self.send(to, Extended::new(message, extensions)),
+                    Some(after) => self.held.push(after, to, message),
+                    None => self.send(to, message),
                 },
                 Action::Custody { to, message, after } => {
-                    self.custody.push_extended(
-                        to,
-                        Extended::new(*message, extensions),
-                        after.filter(|after| *after > self.synced),
-                    );
+                    self.custody.push(to, *message, after.filter(|after| *after > self.synced));
                 }
                 Action::Load { task } => {
-                    let stored =
-                        self.records.find(task).and_then(|found| Ok((found, self.records.task_extensions(task)?)));
-                    let (found, extensions) = stored.unwrap_or_else(|error| {
+                    let found = self.records.find(task).unwrap_or_else(|error| {
                         // Unreadable is not the same as absent, so the node must stop instead of making promises about
                         // this task.
                         tracing::error!(task_id = %task, %error, "failed to read task records");
                         self.stop.cancel();
-                        Default::default()
+                        None
                     });
                     if !self.stop.is_cancelled() {
                         let now = self.now();
-                        self.machine.handle_extended(now, Input::Loaded { task, found }, extensions);
+                        self.machine.handle(now, Input::Loaded { task, found });
                     }
                 }
                 Action::Durable { task, durability } => {
@@ -88,7 +80,7 @@ impl Driver {
                 }
                 Action::Planned(plan) => {
                     if let Some(answer) = self.plans.remove(&plan.plan) {
-                        let _ = answer.send(Extended::new(*plan, extensions));
+                        let _ = answer.send(*plan);
                     }
                 }
                 Action::Run { order, after } => self.orders.push(order, after),
@@ -97,8 +89,8 @@ impl Driver {
         }
     }
 
-    pub(super) fn send(&mut self, to: MemberId, message: Extended<Message>) {
-        match &message.value {
+    pub(super) fn send(&mut self, to: MemberId, message: Message) {
+        match &message {
             Message::Bound(run) => self.undecided.bound(run.task),
             Message::Release(run) => drop(self.statements.take_offer(to, *run)),
             Message::Ask(ask) if ask.mode == AskMode::CommitIf => self.read_model.note_asked(ask.task, to),
@@ -108,7 +100,7 @@ impl Driver {
         if to == self.me {
             self.loopback.push_back(message);
         } else {
-            let trace = message.value.attempt().map_or(TraceId::NONE, |attempt| self.traces.of(attempt.task));
+            let trace = message.attempt().map_or(TraceId::NONE, |attempt| self.traces.of(attempt.task));
             self.outgoing.push(to, trace, message);
         }
     }
@@ -170,7 +162,7 @@ impl Driver {
         let unsent = self.outgoing.flush(self.peers.as_ref(), &self.seal);
         for (member, messages) in unsent {
             for message in messages {
-                if let Message::Ask(ask) = message.value {
+                if let Message::Ask(ask) = message {
                     let attempt = Some(Attempt { task: ask.task, fence: ask.fence });
                     self.input(Input::PeerBusy { member, attempt, question: true });
                 }
@@ -187,23 +179,18 @@ impl Driver {
     }
 
     pub(super) fn write(&mut self) {
-        if self.writing.is_empty()
-            && self.switched.is_empty()
-            && self.writing_extensions.kept_servers().next().is_none()
-        {
+        if self.writing.is_empty() && self.switched.is_empty() {
             return;
         }
         let records = std::mem::take(&mut self.writing);
-        let rows = std::mem::take(&mut self.writing_extensions);
         let mut batch = RecordBatch::default();
         for record in &records {
-            TaskRecords::put_extended(&mut batch, record, rows.of(record));
+            TaskRecords::put(&mut batch, record);
         }
-        TaskRecords::put_kept_servers(&mut batch, &rows);
         self.statements.write(&mut batch);
         self.read_model.summarise(&mut batch, &records);
         if let Some(hook) = &self.records.write_hook {
-            hook(&records, &rows, &mut batch);
+            hook(&records, &mut batch);
         }
         let mut answers = Vec::new();
         for (switch, answer) in std::mem::take(&mut self.switched) {
@@ -219,7 +206,7 @@ impl Driver {
         let (id, delay) = (self.written, std::mem::replace(&mut self.sync_delay, LATER));
         // Writes that wait must not hold up new work.
         let may_wait = answers.is_empty() && self.unsynced.len() < UNSYNCED_MAX / 2;
-        self.unsynced.push_back((id, (records, rows)));
+        self.unsynced.push_back((id, records));
         let synced = self.synced_out.clone();
         self.records.records().write_within(if may_wait { delay } else { Duration::ZERO }, batch, move |result| {
             if result.is_ok() {
@@ -244,10 +231,10 @@ impl Driver {
     pub(super) fn on_disk(&mut self, up_to: PersistId) {
         self.synced = self.synced.max(up_to);
         while self.unsynced.front().is_some_and(|(id, _)| *id <= up_to) {
-            let Some((_, (records, rows))) = self.unsynced.pop_front() else { break };
+            let Some((_, records)) = self.unsynced.pop_front() else { break };
             self.copies.start_needed(&records);
             if let Some(observer) = &self.records.observer {
-                observer.stored_extended(&records, &rows);
+                observer.stored(&records);
             }
             let taken_over: Vec<_> = records.iter().filter_map(|record| self.taken_over(record)).collect();
             self.read_model.show(records);

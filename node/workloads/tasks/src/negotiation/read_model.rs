@@ -178,15 +178,6 @@ impl TaskReadModel {
         &self.records
     }
 
-    /// What the origin decided when it admitted `task`. Reads one row.
-    pub fn admission(&self, task: &TaskEntry) -> Admission {
-        let extensions = self.records.task_extensions(task.record.task).unwrap_or_else(|error| {
-            tracing::warn!(task_id = %task.record.task, %error, "failed to read a task's admission record");
-            Default::default()
-        });
-        Admission::of_task(&task.record, &extensions)
-    }
-
     /// Builds the index of stored tasks. Call once at startup. Blocking.
     pub fn restore_index(&self) -> Result<(), TaskRecordsError> {
         let inner = &mut *self.write();

@@ -3,7 +3,6 @@
 //! closed task. To the protocol this is the delay or loss of messages. Sans-IO: callers pass the time.
 
 use consensus_core::custody::{CUSTODIANS, CustodyRecord, Message};
-use consensus_core::extension::Extended;
 use cpi::ids::{MemberId, TaskId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,7 +15,7 @@ const TIMED_MAX: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct Replica {
     /// The newest unsent write of each task. It has all that the earlier ones had.
-    waiting: BTreeMap<TaskId, Extended<Message>>,
+    waiting: BTreeMap<TaskId, Message>,
     due: Option<Instant>,
     /// The write whose response is being timed: its task, its revision, and when it was sent.
     timed: Option<(TaskId, u64, Instant)>,
@@ -36,14 +35,14 @@ impl Replica {
         self.response = Some(self.response.map_or(sample, |average| (average * 3 + sample) / 4));
     }
 
-    fn take(&mut self, now: Instant) -> Vec<Extended<Message>> {
+    fn take(&mut self, now: Instant) -> Vec<Message> {
         let writes: Vec<_> = std::mem::take(&mut self.waiting).into_values().collect();
         self.due = None;
         if self.timed.is_some_and(|(.., sent)| sent + TIMED_MAX <= now) {
             self.stop_timing(now);
         }
         // A custodian does not hurry to store the close of a task that it knows.
-        let to_time = writes.iter().find_map(|message| match &message.value {
+        let to_time = writes.iter().find_map(|message| match message {
             Message::Write(write) if !write.record.closed || write.task.is_some() => {
                 Some((write.record.task, write.record.revision, now))
             }
@@ -60,8 +59,8 @@ pub(super) struct Replicas(BTreeMap<MemberId, Replica>);
 
 impl Replicas {
     /// Queues a write, and returns any other message. Use the same `now` for all recipients of a step.
-    pub fn push(&mut self, now: Instant, to: MemberId, message: Extended<Message>) -> Option<Extended<Message>> {
-        let Message::Write(write) = &message.value else { return Some(message) };
+    pub fn push(&mut self, now: Instant, to: MemberId, message: Message) -> Option<Message> {
+        let Message::Write(write) = &message else { return Some(message) };
         let (task, due) =
             (write.record.task, if self.may_wait(now, to, &write.record) { now + BATCH_EVERY } else { now });
         let replica = self.0.entry(to).or_default();
@@ -98,7 +97,7 @@ impl Replicas {
     }
 
     /// Takes all writes to each custodian for which one is due.
-    pub fn take_due(&mut self, now: Instant) -> impl Iterator<Item = (MemberId, Vec<Extended<Message>>)> {
+    pub fn take_due(&mut self, now: Instant) -> impl Iterator<Item = (MemberId, Vec<Message>)> {
         let due = self.0.iter_mut().filter(move |(_, replica)| replica.due.is_some_and(|due| due <= now));
         due.map(move |(to, replica)| (*to, replica.take(now)))
     }
@@ -126,7 +125,7 @@ mod tests {
 
     /// The recipient and revision of each write that is due.
     fn sent(replicas: &mut Replicas, now: Instant) -> Vec<(u64, u64)> {
-        let revision = |message: Extended<Message>| match message.value {
+        let revision = |message: Message| match message {
             Message::Write(write) => write.record.revision,
             other => panic!("{other:?}"),
         };
@@ -137,7 +136,7 @@ mod tests {
     fn step(replicas: &mut Replicas, now: Instant, record: &CustodyRecord) -> Vec<(u64, u64)> {
         for to in [2, 3] {
             let write = Write { boot: 1, record: record.clone(), task: None, events: Vec::new() };
-            assert!(replicas.push(now, MemberId(to), Message::Write(Box::new(write)).into()).is_none());
+            assert!(replicas.push(now, MemberId(to), Message::Write(Box::new(write))).is_none());
         }
         sent(replicas, now)
     }

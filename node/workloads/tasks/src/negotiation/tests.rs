@@ -29,12 +29,12 @@ use tokio_util::sync::CancellationToken;
 mod admission;
 mod copies;
 mod costs;
-mod extensions;
 mod frames;
 mod placing;
 mod read_model;
 mod restarts;
 mod scoring;
+mod statements;
 
 /// The fake backend never starts the task with this number.
 const NEVER_STARTS: u64 = 404;

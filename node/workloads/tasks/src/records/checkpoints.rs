@@ -2,7 +2,6 @@
 
 use super::{TaskRecords, TaskRecordsError};
 use crate::checkpoints::{CheckpointHistory, CheckpointRecord};
-use consensus_core::extension::tags;
 use consensus_core::negotiation::{Attempt, ChargedRun, CheckpointMark};
 use consensus_store::{RecordBatch, StoreError};
 use cpi::ids::TaskId;
@@ -19,8 +18,7 @@ impl TaskRecords {
 
     /// The holder's record of a run with charging terms. Its checkpoint is the later of the holder's and this node's.
     pub fn charged_run(&self, run: Attempt) -> Result<Option<ChargedRun>, TaskRecordsError> {
-        let all = ChargedRun::all(&self.task_extensions(run.task)?);
-        let Some(mut charged) = all.into_iter().find(|it| it.binding.fence == run.fence) else { return Ok(None) };
+        let Some(mut charged) = self.task_facts(run.task)?.charged_run(run.fence).cloned() else { return Ok(None) };
         if let Some(latest) = self.checkpoints(run.task)?.latest.filter(|latest| latest.fence == run.fence) {
             charged.note_checkpoint(CheckpointMark::new(latest.sequence, latest.at));
         }
@@ -29,7 +27,7 @@ impl TaskRecords {
 
     /// The number after which a run in this region numbers its checkpoints.
     pub(crate) fn checkpoint_base(&self, run: Attempt) -> Result<u64, TaskRecordsError> {
-        Ok(self.lease_extensions(run)?.get(tags::CHECKPOINT_BASE).unwrap_or(0))
+        Ok(self.lease(run)?.map_or(0, |lease| lease.facts.checkpoint_base))
     }
 
     pub(crate) fn checkpoint_history(&self, task: TaskId) -> Result<CheckpointHistory, TaskRecordsError> {

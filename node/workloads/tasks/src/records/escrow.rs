@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-const ESCROWED: Table<TaskId, TaskCopy> = Table::bincode::<1>(tables::ESCROWED_TASKS).skipping_damaged();
+const ESCROWED: Table<TaskId, TaskCopy> = Table::versioned::<2>(tables::ESCROWED_TASKS).skipping_damaged();
 
 /// The limits of the table. Running tasks come first, then those whose results are kept, and then those that have
 /// existed the longest.
@@ -141,7 +141,7 @@ impl TaskRecords {
 
             // If the escrow is late, the task may have been placed again. It then gains only its owner.
             if let Some(known) = self.copy_of(task)?.filter(|known| known.custody.fence > copy.custody.fence) {
-                copy = TaskCopy::new(copy.record, known.custody, known.extensions);
+                copy = TaskCopy::new(copy.record, known.custody);
             }
             STAGED.put(&mut batch, &(task, me), &copy);
         }
@@ -151,4 +151,4 @@ impl TaskRecords {
     }
 }
 
-node_storage::stored_tables!(binary: ESCROWED);
+node_storage::stored_tables!(json: ESCROWED);

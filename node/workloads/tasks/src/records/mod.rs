@@ -7,7 +7,6 @@
 mod checkpoints;
 pub(crate) mod copies;
 mod escrow;
-mod extensions;
 pub(crate) mod holdings;
 mod labels;
 mod log_copies;
@@ -25,10 +24,12 @@ pub use rows::idempotency_row;
 use crate::observer::RunObserver;
 use consensus_base::codec::CodecError;
 use consensus_base::time::Timestamp;
+use consensus_core::admission::RunKind;
 use consensus_core::custody::{CustodyRecord, Found};
 use consensus_core::negotiation::{
-    Attempt, Decision, EndedRun, Record, Restored, RestoredTask, RowExtensions, Stay, TaskEvent, TaskRecord, TaskState,
+    Attempt, Decision, EndedRun, Record, Restored, RestoredTask, Stay, TaskEvent, TaskRecord, TaskState,
 };
+use consensus_core::negotiation::{LeaseRecord, TaskFacts};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::Reason;
@@ -99,15 +100,13 @@ pub struct Repeated {
 
 /// Adds another feature's rows to the write that stores the records. It runs in the driver, so it must not block.
 pub type WriteHook = Arc<dyn Fn(&[Record], &mut RecordBatch) + Send + Sync>;
-/// Like [`WriteHook`], with the records' extensions.
-pub type ExtendedWriteHook = Arc<dyn Fn(&[Record], &RowExtensions, &mut RecordBatch) + Send + Sync>;
 
 /// Typed access to the task and lease tables.
 #[derive(Clone)]
 pub struct TaskRecords {
     records: Records,
     pub(crate) observer: Option<Arc<dyn RunObserver>>,
-    pub(crate) write_hook: Option<ExtendedWriteHook>,
+    pub(crate) write_hook: Option<WriteHook>,
 }
 
 impl TaskRecords {
@@ -125,12 +124,6 @@ impl TaskRecords {
     /// Makes the driver that is started on these records call `hook` for each write.
     #[must_use]
     pub fn with_write_hook(self, hook: WriteHook) -> Self {
-        self.with_extended_write_hook(Arc::new(move |records, _, batch| hook(records, batch)))
-    }
-
-    /// Like [`Self::with_write_hook`], for a hook that reads extensions.
-    #[must_use]
-    pub fn with_extended_write_hook(self, hook: ExtendedWriteHook) -> Self {
         Self { write_hook: Some(hook), ..self }
     }
 
@@ -176,6 +169,7 @@ impl TaskRecords {
             Record::Lease(lease) => LEASES.put(batch, &(lease.attempt.task, lease.attempt.fence), lease),
             Record::LeaseSettled(attempt) => LEASES.delete(batch, &(attempt.task, attempt.fence)),
             Record::AllowedCustodians(origin, members) => Self::put_allowed(batch, *origin, members.as_ref()),
+            Record::KeptServers(task, gang) => WAITING_GANGS.set(batch, task, gang.as_deref()),
             Record::EndedRun(run) => ENDED_RUNS.put(batch, &(run.task, run.fence), run),
         }
     }
@@ -212,6 +206,7 @@ impl TaskRecords {
             }
         }
         restored.leases = LEASES.rows(&self.records).values().collect::<Result<_, _>>()?;
+        restored.gangs = WAITING_GANGS.rows(&self.records).values().collect::<Result<_, _>>()?;
         Ok(restored)
     }
 
@@ -223,6 +218,24 @@ impl TaskRecords {
     /// A task's custody record.
     pub fn custody(&self, task: TaskId) -> Result<Option<CustodyRecord>, TaskRecordsError> {
         Ok(CUSTODY.get(&self.records, &task)?)
+    }
+
+    /// The facts in a task's custody record; none if the task is not stored.
+    pub fn task_facts(&self, task: TaskId) -> Result<Arc<TaskFacts>, TaskRecordsError> {
+        Ok(self.custody(task)?.map(|custody| custody.facts).unwrap_or_default())
+    }
+
+    /// The lease of a run in this region.
+    pub(super) fn lease(&self, run: Attempt) -> Result<Option<LeaseRecord>, TaskRecordsError> {
+        Ok(LEASES.get(&self.records, &(run.task, run.fence))?)
+    }
+
+    /// The kind of a run in this region. `None` if its lease is settled, or cannot be read.
+    pub fn run_kind(&self, run: Attempt) -> Option<RunKind> {
+        let lease = self.lease(run).inspect_err(|error| {
+            tracing::warn!(task_id = %run.task, %error, "failed to read a lease's profile");
+        });
+        Some(lease.ok()??.facts.profile.kind)
     }
 
     /// Reads a task with its custody record, or its tombstone if the task was removed.

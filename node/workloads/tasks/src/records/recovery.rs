@@ -5,10 +5,9 @@
 use super::rows::{CUSTODY, KEPT, LEASES, TOMBSTONES};
 use super::{TaskRecords, TaskRecordsError};
 use crate::negotiation::TaskReadModel;
-use consensus_base::codec;
 use consensus_base::time::Timestamp;
 use consensus_core::negotiation::recovery::{TaskCopy, UNVERIFIED_OWNER};
-use consensus_core::negotiation::{LeaseRecord, Record, RowExtensions, read_document};
+use consensus_core::negotiation::{LeaseRecord, Record, read_document};
 use consensus_store::RecordBatch;
 use cpi::dictionary::Dictionary;
 use cpi::ids::{Fence, MemberId, TaskId};
@@ -24,10 +23,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const COPIES: Endpoint<Request, Page> =
-    Endpoint::new("restore.tasks").bytes_max(1 << 10, 2 << 20).timeout(Duration::from_secs(20));
-const VERSION: u8 = 1;
+    Endpoint::new("restore.task_copies").bytes_max(1 << 10, 4 << 20).timeout(Duration::from_secs(20));
 pub(super) const STAGED: Table<(TaskId, MemberId), TaskCopy> =
-    Table::bincode::<VERSION>(tables::RECOVERED_TASKS).under(b"copy/");
+    Table::versioned::<2>(tables::RECOVERED_TASKS).under(b"copy/");
 const AWAITED: Table<(), BTreeSet<MemberId>> = Table::versioned::<1>(tables::RECOVERED_TASKS).under(b"awaited");
 /// A page ends after this many rows were read, or once it has this many bytes.
 const PAGE_ROWS: usize = 4096;
@@ -53,10 +51,19 @@ enum Cursor {
 
 #[derive(Default, Serialize, Deserialize)]
 struct Page {
-    /// Encoded [`TaskCopy`]s, one after another.
-    #[serde(with = "node_mesh::base64")]
-    copies: Vec<u8>,
+    copies: Vec<TaskCopy>,
     next: Option<Cursor>,
+    /// The size of `copies` in JSON, while the page is being filled.
+    #[serde(skip)]
+    bytes: usize,
+}
+
+impl Page {
+    fn push(&mut self, copy: TaskCopy) -> Result<(), serde_json::Error> {
+        self.bytes += serde_json::to_vec(&copy)?.len();
+        self.copies.push(copy);
+        Ok(())
+    }
 }
 
 /// What [`TaskRecords::merge_copies`] changed.
@@ -114,9 +121,9 @@ impl TaskRecords {
                         } else {
                             copy.restrict_to_provider();
                         }
-                        page.copies.extend(codec::encode(VERSION, &copy)?);
+                        page.push(copy)?;
                     }
-                    if page.copies.len() >= PAGE_BYTES {
+                    if page.bytes >= PAGE_BYTES {
                         break;
                     }
                 }
@@ -128,10 +135,9 @@ impl TaskRecords {
                     if lease.origin == to
                         && let Some(copy) = TaskCopy::of_lease(me, &lease, dictionary)
                     {
-                        let copy = copy.with_terms_of(&self.lease_extensions(lease.attempt)?);
-                        page.copies.extend(codec::encode(VERSION, &copy)?);
+                        page.push(copy)?;
                     }
-                    if page.copies.len() >= PAGE_BYTES {
+                    if page.bytes >= PAGE_BYTES {
                         break;
                     }
                 }
@@ -141,8 +147,8 @@ impl TaskRecords {
     }
 
     pub(super) fn copy_of(&self, task: TaskId) -> Result<Option<TaskCopy>, TaskRecordsError> {
-        let (rows, extensions) = (self.task(task)?.zip(self.custody(task)?), self.task_extensions(task)?);
-        Ok(rows.map(|(record, custody)| TaskCopy::new(record, custody, extensions)))
+        let rows = self.task(task)?.zip(self.custody(task)?);
+        Ok(rows.map(|(record, custody)| TaskCopy::new(record, custody)))
     }
 
     fn missing_lease(&self, me: MemberId, copy: &TaskCopy) -> Result<Option<LeaseRecord>, TaskRecordsError> {
@@ -164,10 +170,8 @@ impl TaskRecords {
         let (me, mut next, mut staged, mut invalid) = (mesh.me(), Some(Cursor::Task(None)), 0, 0);
         while let Some(after) = next {
             let page = mesh.call(COPIES, from, &Request { since, after }).await?;
-            let (mut rest, mut batch) = (&page.copies[..], RecordBatch::default());
-            while !rest.is_empty() {
-                let (copy, left) = codec::decode_head::<TaskCopy>(VERSION, rest, rest.len())?;
-                rest = &rest[rest.len() - left..];
+            let mut batch = RecordBatch::default();
+            for copy in page.copies {
                 let Some(copy) = copy.checked(from, me, key) else {
                     invalid += 1;
                     continue;
@@ -209,16 +213,16 @@ impl TaskRecords {
                 let known = tasks.get(&task).cloned().or(self.copy_of(task)?);
                 tasks.extend(copy.merged(from, me, known.as_ref()).map(|merged| (task, merged)));
                 if let Some(lease) = self.missing_lease(me, &copy)?
-                    && leases.get(&lease.attempt).is_none_or(|(other, _): &(LeaseRecord, _)| other.epoch < lease.epoch)
+                    && leases.get(&lease.attempt).is_none_or(|other: &LeaseRecord| other.epoch < lease.epoch)
                 {
-                    leases.insert(lease.attempt, (lease, copy.lease_extensions()));
+                    leases.insert(lease.attempt, lease);
                 }
             }
             if batch.is_empty() {
                 return Ok(counts);
             }
             let summaries = TaskReadModel::new(self.clone());
-            for (task, TaskCopy { record, custody, extensions, events, .. }) in tasks {
+            for (task, TaskCopy { record, custody, events, .. }) in tasks {
                 let mut rows = Vec::new();
                 if self.task(task)?.as_ref() != Some(&record) {
                     rows.push(if custody.origin == me {
@@ -231,13 +235,13 @@ impl TaskRecords {
                 rows.iter().for_each(|row| Self::put(&mut batch, row));
                 counts.tasks += u64::from(custody.origin == me);
                 let state = Record::Custody(custody.into());
-                Self::put_extended(&mut batch, &state, extensions);
+                Self::put(&mut batch, &state);
                 rows.push(state);
                 summaries.summarise(&mut batch, &rows);
             }
             counts.leases += leases.len() as u64;
-            for (lease, extensions) in leases.into_values() {
-                Self::put_extended(&mut batch, &Record::Lease(lease.into()), extensions);
+            for lease in leases.into_values() {
+                Self::put(&mut batch, &Record::Lease(lease.into()));
             }
             self.records.commit_blocking(batch)?;
         }
@@ -285,13 +289,13 @@ impl TaskReadModel {
                 ended.extend(custody.closed.then(|| Record::Custody(custody.into())));
             }
             tasks.observer.iter().for_each(|observer| observer.stored(&ended));
-            tasks.write_hook.iter().for_each(|hook| hook(&ended, &RowExtensions::default(), &mut batch));
+            tasks.write_hook.iter().for_each(|hook| hook(&ended, &mut batch));
             tasks.records.commit_blocking(batch)?;
         }
     }
 }
 
-node_storage::stored_tables!(json: AWAITED; binary: STAGED);
+node_storage::stored_tables!(json: AWAITED, STAGED);
 
 #[cfg(test)]
 golden::calls!(COPIES);

@@ -90,7 +90,6 @@ impl TaskRecords {
         delete_of_task(&STAYS, batch, id, stored);
         delete_of_task(&ENDED_RUNS, batch, id, stored);
         Self::delete_notes(batch, id);
-        Self::delete_extensions(batch, id, stored);
     }
 
     /// Removes the tombstones of tasks submitted more than 400 days ago. Blocking.

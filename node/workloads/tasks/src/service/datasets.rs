@@ -256,7 +256,7 @@ impl TaskService {
             let is_own = task.custody.origin == self.parts.mesh.me();
             if is_own
                 && Owner::parse(&task.record.principal).project == project
-                && self.read_model().admission(&task).needs.features.contains(JobFeatures::DATASETS)
+                && task.record.admission.needs.features.contains(JobFeatures::DATASETS)
             {
                 documents.push((task.record.task, task.record.document.clone()));
             }

@@ -115,7 +115,7 @@ impl TaskObjects {
         for task in tasks.tasks_before(|state| !state.is_ended(), None, usize::MAX).map_err(unreadable)? {
             let is_withdrawn = task.custody.cancel.is_some() && task.custody.binding.is_none();
             if task.custody.origin == self.me && !is_withdrawn {
-                self.add_submitted(&task, OnMove::of(&tasks.admission(&task).kind));
+                self.add_submitted(&task, OnMove::of(&task.record.admission.kind));
             }
         }
         Ok(())

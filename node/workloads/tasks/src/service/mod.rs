@@ -57,7 +57,6 @@ use arrivals::Arrivals;
 use bytes::Bytes;
 use consensus_base::envelope::Federation;
 use consensus_base::shared::Shared;
-use consensus_core::extension::tags;
 use consensus_core::negotiation::{DOCUMENT_BYTES_MAX, TaskEvent, read_document};
 use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
@@ -200,7 +199,7 @@ impl TaskService {
 
     /// What a task's run is doing, if that is its latest event.
     fn latest_report(&self, id: TaskId) -> Option<String> {
-        self.latest_progress(id).filter(|event| !self.is_about_stall(event)).map(|event| event.detail)
+        self.latest_progress(id).filter(|event| !event.facts.is_about_stall).map(|event| event.detail)
     }
 
     fn latest_progress(&self, id: TaskId) -> Option<TaskEvent> {
@@ -211,10 +210,7 @@ impl TaskService {
     /// Why a task's run waits on its platform, if its latest event reports that.
     fn platform_wait(&self, id: TaskId) -> Option<Reason> {
         let latest = self.latest_progress(id)?;
-        match self.read_model().records().event_extensions(&latest).ok()?.get(tags::PLATFORM_WAIT) {
-            Some(code) => Some(Reason::new(code?, latest.detail)),
-            None => consensus_core::legacy::waiting_reason(&latest.detail),
-        }
+        Some(Reason::new(latest.facts.platform_wait?, latest.detail))
     }
 
     pub(crate) fn view(&self, task: &TaskEntry) -> TaskView {

@@ -180,13 +180,10 @@ impl TaskService {
             expanded(spec, TaskId(request.plan.0)).map(|document| PlanRequest { document, ..request.clone() })
         };
         let mut result = negotiation.plan_in(project, admitted.record.guest, with_paths(&request)?).await?;
-        while let Some(need) =
-            result.value.smaller_need_extended(&result.extensions, &ceiling, &request.need, &request.wishes)
-        {
+        while let Some(need) = result.smaller_need(&ceiling, &request.need, &request.wishes) {
             (request.plan, request.need) = (PlanId(new_id(self.parts.mesh.me())), need);
             result = negotiation.plan_in(project, admitted.record.guest, with_paths(&request)?).await?;
         }
-        let result = result.value;
         let Some(choice) = &result.choice else {
             let mut purchase = unplaced(spec, &ceiling, 0);
             let refused = result.clone();

@@ -79,7 +79,7 @@ impl TaskService {
         let binding = task.custody.binding.as_deref();
         let mut view = unplaced(spec, &task.record.need, binding.map_or(0, |binding| binding.target.variant));
         view.refusal = refusal(task).map(Into::into);
-        let history = SpotHistory::of(&self.read_model().records().task_extensions(task.record.task)?);
+        let history = task.custody.facts.spot;
         view.preemptions = history.preemptions;
         let Some(binding) = binding else { return Ok(view) };
         view.spot = history.terms.map(Into::into);

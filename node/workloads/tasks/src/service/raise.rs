@@ -89,10 +89,8 @@ fn check_total(total: &QuoteTotal, quotes: &Quotes) -> Result<(), ApiError> {
 impl TaskService {
     fn ceiling_of(&self, id: TaskId) -> Result<Option<(TaskEntry, Ceiling)>, TaskError> {
         let Some(task) = self.read_model().task(id)? else { return Ok(None) };
-        let extensions = self.read_model().records().task_extensions(id)?;
-        let admission = Admission::of_task(&task.record, &extensions);
-
-        Ok(Ceiling::of(id, &admission, &extensions).map(|ceiling| (task, ceiling)))
+        let facts = self.read_model().records().task_facts(id)?;
+        Ok(Ceiling::of(id, &task.record.admission, &facts).map(|ceiling| (task, ceiling)))
     }
 
     /// Names the raise as the next step of a task that waits for a higher quote, or will be stopped by its quote.

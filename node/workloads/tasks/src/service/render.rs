@@ -109,7 +109,7 @@ fn shown_reason(state: TaskState, recorded: Option<&Reason>) -> Option<ReasonVie
 
 /// A task that a budget or a balance has cancelled still has work to do.
 fn with_budget(mut reason: ReasonView, task: &TaskEntry) -> ReasonView {
-    let is_budget = task.custody.cancel.as_ref().is_some_and(|cancel| cancel.principal.starts_with(BUDGET_PRINCIPAL));
+    let is_budget = task.custody.cancel.as_ref().is_some_and(|cancel| cancel.by.is_budget);
 
     if is_budget && reason.code == ReasonCode::Cancelled.code() {
         let id = super::names::short_id(task.record.task);

@@ -26,7 +26,6 @@ impl TaskService {
             return Ok(Vec::new());
         }
         let (task, mut views) = (self.find(id)?, Vec::new());
-        let extensions = self.read_model().records().task_extensions(id)?;
         let grace = stored_document(&task.record.document).ok().and_then(|document| document.job.grace_period);
 
         for run in task.ended_runs() {
@@ -39,7 +38,7 @@ impl TaskService {
             let Ok(mut report) = serde_json::from_slice::<Report>(&json) else { continue };
 
             // A backend does not know that a spot notice or a ban has set the grace period.
-            let is_banned = Cause::of_ended_run(&extensions, run.fence) == Cause::Ban;
+            let is_banned = task.custody.facts.cause_of(run.fence) == Cause::Ban;
             let asked_ms = if is_banned { u64::MAX } else { grace.map_or(0, |grace| grace.ms) };
             for hit in &mut report.limits {
                 *hit = hit.with_asked_grace(asked_ms);

@@ -4,7 +4,6 @@ use super::admit::{Candidate, Purpose};
 use super::plans::plan_view;
 use super::restrictions::invalid;
 use super::{TaskError, TaskService};
-use consensus_core::extension::tags;
 use consensus_core::negotiation::{TaskRecord, read_document};
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
@@ -153,8 +152,7 @@ impl TaskService {
 
     /// Each image that a run of the task has pinned, as `NAME@DIGEST` by its name in the document.
     pub fn pinned_images(&self, id: TaskId) -> BTreeMap<String, String> {
-        let extensions = self.read_model().records().task_extensions(id).unwrap_or_default();
-        let mut pins = extensions.get(tags::IMAGE_PINS).unwrap_or_default();
+        let mut pins = self.read_model().records().task_facts(id).unwrap_or_default().image_pins.clone();
         for (name, pin) in &mut pins {
             *pin = adapter_contract::pinned_image(name, pin);
         }
@@ -163,8 +161,6 @@ impl TaskService {
 
     /// Whether the task's latest event is the notice of a preemption.
     pub fn is_preempted(&self, id: TaskId) -> bool {
-        let tagged =
-            self.latest_progress(id).and_then(|event| self.read_model().records().event_extensions(&event).ok());
-        tagged.is_some_and(|tagged| tagged.get(tags::PREEMPTED) == Some(true))
+        self.latest_progress(id).is_some_and(|event| event.facts.is_preempted)
     }
 }

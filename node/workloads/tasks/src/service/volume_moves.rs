@@ -42,7 +42,7 @@ impl TaskService {
     /// Whether a task that is about to be cancelled for a move is to be retried after it.
     pub fn follows_its_volumes(&self, id: TaskId) -> Result<bool, TaskError> {
         let Some(task) = self.read_model().task(id)? else { return Ok(false) };
-        Ok(task.custody.cancel.is_none() && OnMove::of(&self.read_model().admission(&task).kind) == OnMove::Follows)
+        Ok(task.custody.cancel.is_none() && OnMove::of(&task.record.admission.kind) == OnMove::Follows)
     }
 
     /// Retries such a task for its owner, unless it has been retried or has ended by itself.

@@ -183,7 +183,7 @@ impl TaskService {
         // An element has the commit of its array.
         let submitted = view.element.as_ref().and_then(|element| element.array.parse().ok()).unwrap_or(id);
         let readable = entry.as_ref().filter(|_| caller.may(Permission::Outputs, &view.project));
-        let group = entry.as_ref().and_then(|entry| group_of(self.read_model().admission(entry).kind));
+        let group = entry.as_ref().and_then(|entry| group_of(entry.record.admission.kind));
         let parameters = document.as_ref().map(|document| parameters::of_document(document, group.as_ref()));
         let service = match group {
             Some(TaskGroup::Service(name)) => Some(name),
@@ -234,7 +234,7 @@ impl TaskService {
     /// The kind of a task, while it is stored. Blocking.
     pub fn task_kind(&self, id: TaskId) -> Option<TaskKind> {
         let task = self.read_model().task(id).ok()??;
-        Some(self.read_model().admission(&task).kind)
+        Some(task.record.admission.kind)
     }
 
     /// Thousandths of chips over all ranks, and the model that the document names.

@@ -12,8 +12,6 @@ pub(crate) mod survey;
 
 use super::task::Task;
 use super::{Origin, ranking_request};
-use crate::extension::{Extensions, tags};
-use crate::legacy;
 use crate::negotiation::amount::most;
 use crate::negotiation::capacity::least;
 use crate::negotiation::cause::Cause;
@@ -23,6 +21,7 @@ use crate::negotiation::need::{ChipNeed, Need, Preferences};
 use crate::negotiation::origin::task::Phase;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::planned::PlanResult;
+use crate::negotiation::wording::cause_of;
 use amounts::{divided, least_useful};
 use consensus_base::time::Now;
 use cpi::ids::TaskId;
@@ -123,20 +122,8 @@ impl PlanResult {
     /// If this plan for `asked` has no offer, and smaller default amounts may get one, the need to plan with next.
     /// `ceiling` is the result of [`Negotiator::with_shares`](crate::negotiation::Negotiator::with_shares).
     pub fn smaller_need(&self, ceiling: &Need, asked: &Need, wishes: &Preferences) -> Option<Need> {
-        self.smaller_need_extended(&Extensions::default(), ceiling, asked, wishes)
-    }
-
-    /// Like [`Self::smaller_need`], with the extensions that came with the plan.
-    pub fn smaller_need_extended(
-        &self,
-        extensions: &Extensions,
-        ceiling: &Need,
-        asked: &Need,
-        wishes: &Preferences,
-    ) -> Option<Need> {
-        let causes = extensions.get(tags::DECLINE_CAUSES).unwrap_or_default();
         let declines = self.refusals.iter().map(|refused| {
-            (&refused.reason, causes.get(&refused.member).copied().unwrap_or_else(|| legacy::cause_of(&refused.reason)))
+            (&refused.reason, self.causes.get(&refused.member).copied().unwrap_or_else(|| cause_of(&refused.reason)))
         });
         let mut sizing = Sizing::of(ceiling, &self.document).filter(|_| self.choice.is_none())?;
         let is_reduced = sizing.reduce(asked, wishes, declines);

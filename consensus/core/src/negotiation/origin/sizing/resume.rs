@@ -2,7 +2,6 @@
 //! `storage` in which one rank wrote its shard.
 
 use super::with_bases;
-use crate::extension::tags;
 use crate::negotiation::Negotiator;
 use crate::negotiation::need::VariantNeed;
 use crate::negotiation::origin::{Origin, ranking_request};
@@ -14,7 +13,7 @@ impl Origin {
     /// for what it did before: a disk may be larger than its offer, and its ledger decides.
     pub(super) fn add_storage_for_resume(&mut self, now: Now, id: TaskId) {
         let Some(task) = self.tasks.get(&id) else { return };
-        let Some(bytes) = task.extensions.get(tags::RESUME_BYTES) else { return };
+        let Some(bytes) = task.custody.facts.resume_bytes else { return };
         let request = ranking_request(&self.directory, &self.config, self.me, task, now, false);
         let project = &self.projects.all[task.charge.project];
 
@@ -43,7 +42,7 @@ impl Negotiator {
     /// Notes what each server of a held task needs to restore its latest checkpoint. The task's next write includes it.
     pub fn note_resume_bytes(&mut self, id: TaskId, bytes: u64) {
         if let Some(task) = self.origin.tasks.get_mut(&id) {
-            task.extensions.set(tags::RESUME_BYTES, &bytes);
+            task.custody.facts_mut().resume_bytes = Some(bytes);
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use super::{Claim, Place};
 use crate::catalogue::Room;
-use crate::extension::tags;
 use crate::negotiation::amount::{elapsed_in_words, most};
 use crate::negotiation::booking::Booking;
 use crate::negotiation::capacity::least;
@@ -158,7 +157,7 @@ impl Provider {
             if lease.span.booking.is_some() {
                 // This code does not count against the provider's credit score.
                 code = ReasonCode::BudgetExceeded;
-                lease.extensions.set(tags::CAUSE, &Cause::BookingEnd);
+                lease.facts_mut().cause = Cause::BookingEnd;
             }
             self.handle_host(now, HostInput::Displace(run, Reason::new(code, why)), out);
         }

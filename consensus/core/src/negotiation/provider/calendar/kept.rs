@@ -4,12 +4,11 @@
 //! or charged. Each change is stored, so a restart gives nothing away.
 
 use super::{Claim, Place};
-use crate::extension::{Extensions, tags};
 use crate::negotiation::continuation::{KeptServers, WaitingGang};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::provider::{Due, Provider};
-use crate::negotiation::rows::{Batch, Row, RowExtensions};
+use crate::negotiation::record::Record;
 use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::Quantity;
@@ -78,8 +77,8 @@ impl Provider {
     }
 
     /// Keeps the servers that an earlier incarnation kept, for the rest of their time.
-    pub(in crate::negotiation::provider) fn restore_gangs(&mut self, now: Now, rows: &RowExtensions) {
-        for gang in rows.kept_servers().filter_map(|(_, row)| row?.get(tags::WAITING_GANG)?) {
+    pub(in crate::negotiation::provider) fn restore_gangs(&mut self, now: Now, gangs: Vec<WaitingGang>) {
+        for gang in gangs {
             self.insert_gang(now, gang);
         }
     }
@@ -90,12 +89,12 @@ impl Provider {
             return;
         }
 
-        let mut rows = RowExtensions::default();
+        let mut records = Vec::new();
         for task in std::mem::take(&mut self.calendar.unstored_gangs) {
-            let gang = self.calendar.gangs.get(&task).map(|wait| wait.gang.clone());
-            rows.insert(Row::KeptServers(task), Extensions::of(tags::WAITING_GANG, &gang));
+            let gang = self.calendar.gangs.get(&task).map(|wait| Box::new(wait.gang.clone()));
+            records.push(Record::KeptServers(task, gang));
         }
-        out.keep(Batch { records: Vec::new(), rows });
+        out.keep(records);
     }
 
     /// Handles the notice that a task still waits. Shortly after a start from a backup, that restores its servers.

@@ -2,9 +2,9 @@
 
 use super::room::Claim;
 use super::{Call, Listed, Reservation, Tier, Turn, Way};
-use crate::extension::tags;
 use crate::negotiation::amount::most;
 use crate::negotiation::capacity::{Seat, Slot};
+use crate::negotiation::notice::Notice;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::provider::reclaim::Victims;
 use crate::negotiation::provider::{Due, Provider};
@@ -141,7 +141,7 @@ impl Provider {
             return;
         }
         status.largest_fit = most(&status.largest_fit, &way.each);
-        out.notify(claim.origin, tags::CALLED, &Called { task: claim.task, status });
+        out.notify(claim.origin, Notice::Called(Called { task: claim.task, status }));
         self.note_taken(claim, slot, &others, &way.each);
         let until = claim.now.mono.plus_ms(CALL_MS);
         let call = Call { origin: claim.origin, slot, others, quantity, span: claim.span, until };

@@ -2,11 +2,11 @@
 
 use super::{Place, Way};
 use crate::admission::{ReplicaGroup, RunProfile};
-use crate::extension::{Extensions, tags};
 use crate::negotiation::amount::share_of;
 use crate::negotiation::capacity::{ChipSet, Seat, Slot};
 use crate::negotiation::cost::RunTime;
 use crate::negotiation::document::read_document;
+use crate::negotiation::facts::LeaseFacts;
 use crate::negotiation::need::Need;
 use crate::negotiation::provider::Provider;
 use crate::negotiation::provider::lease::Lease;
@@ -58,10 +58,10 @@ impl Span {
     }
 
     /// What is left at `now` of a run that was granted before this node started.
-    pub(in crate::negotiation::provider) fn restored(now: Now, document: &[u8], extensions: &Extensions) -> Self {
+    pub(in crate::negotiation::provider) fn restored(now: Now, document: &[u8], facts: &LeaseFacts) -> Self {
         let mut time = read_document(document).map(|task| RunTime::of(&task)).unwrap_or_default();
-        time.limit_ms = extensions.get(tags::LEASE_LIMIT).unwrap_or(time.limit_ms);
-        let start = extensions.get(tags::RUN_START).unwrap_or(now.wall);
+        time.limit_ms = facts.limit_ms.unwrap_or(time.limit_ms);
+        let start = facts.run_start.unwrap_or(now.wall);
         let limit_ms = start.0.saturating_add(time.total_ms()).saturating_sub(now.wall.0);
         Self {
             lead_ms: 0,
@@ -69,8 +69,8 @@ impl Span {
             stop_ms: time.stop_ms,
             likely_ms: limit_ms / 2,
             is_preemptible: false,
-            booking: extensions.get(tags::BOOKING),
-            group: RunProfile::of_run(document, extensions).kind.replica_group(),
+            booking: facts.booking,
+            group: facts.profile.kind.replica_group(),
         }
     }
 

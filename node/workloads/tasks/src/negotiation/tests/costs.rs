@@ -3,7 +3,7 @@
 use super::frames::verify;
 use super::*;
 use consensus_core::custody;
-use consensus_core::negotiation::open_extended_frame;
+use consensus_core::negotiation::open_frame;
 use std::time::Duration;
 
 /// Four each at the origin, the provider and the faster custodian, and one at the other.
@@ -19,11 +19,11 @@ fn take_sent(hub: &Hub) -> [u64; 2] {
     let sent = std::mem::take(&mut *hub.sent.lock().unwrap());
     let messages = sent.iter().map(|(from, to, class, frame)| {
         if *class == StreamClass::Custody {
-            let (messages, _) = custody::open_extended_frame(*from, frame).unwrap();
-            messages.iter().filter(|message| !matches!(message.value, custody::Message::Beat { .. })).count()
+            let (messages, _) = custody::open_frame(*from, frame).unwrap();
+            messages.iter().filter(|message| !matches!(message, custody::Message::Beat { .. })).count()
         } else {
-            let opened = open_extended_frame(*to, frame, verify).unwrap();
-            opened.messages.len() + usize::from(!opened.notice.is_empty())
+            let opened = open_frame(*to, frame, verify).unwrap();
+            opened.messages.len() + usize::from(opened.notice.is_some())
         }
     });
     messages.fold([0, 0], |[frames, all], count| [frames + u64::from(count > 0), all + count as u64])

@@ -61,17 +61,18 @@ fn an_ask_from_a_newer_release_is_declined_and_the_rest_of_its_frame_is_accepted
         fence: Fence { epoch: Epoch { counter: 1, member: origin }, attempt: 1 },
     };
     let known = Message::Release(attempt(1));
-    let version = seal_frames(me, std::slice::from_ref(&known), |body| body)[0][0];
+    let frame_version = seal_frames(me, std::slice::from_ref(&known), |body| body)[0][0];
     // A task variant that this release cannot decode.
-    let way = (Quantity::default(), ChipNeed::None, 99_u32);
-    let foreign = codec::encode(version, &(0_u32, attempt(2), vec![way])).unwrap();
-    let messages = vec![foreign, codec::encode(version, &known).unwrap()];
-    let frame = codec::encode(version, &(messages, None::<Vec<u8>>)).unwrap();
+    let Attempt { task, fence } = attempt(2);
+    let ask = serde_json::json!({ "Ask": { "task": task, "fence": fence, "need": { "variants": ["later"] } } });
+    let encoded = consensus_core::negotiation::encode_message(&known);
+    let foreign = [&encoded[..1], ask.to_string().as_bytes()].concat();
+    let frame = codec::encode(frame_version, &(vec![foreign, encoded], None::<Vec<u8>>, None::<Vec<u8>>)).unwrap();
     inbox.on_frame(origin, StreamClass::Negotiation, frame.into());
     assert_eq!(queues.contracts.try_recv().unwrap().message, known);
     let (to, answer) = sent.0.lock().unwrap().pop().expect("an answer");
     let answer = open_frame(origin, &answer, verify).unwrap().messages;
-    let [Message::Decline(decline)] = &answer[..] else { panic!("{answer:?}") };
+    let [(Message::Decline(decline), _)] = &answer[..] else { panic!("{answer:?}") };
     assert_eq!((to, decline.task, decline.reason.code), (origin, attempt(2).task, ReasonCode::BackendUnsupported));
 }
 
@@ -112,7 +113,7 @@ fn asks_are_shed_while_messages_about_existing_work_are_accepted() {
     let sent = sent.0.lock().unwrap();
     assert_eq!(sent.len(), 1, "only the excess ask is declined");
     let answer = open_frame(origin, &sent[0].1, verify).unwrap().messages;
-    let [Message::Decline(decline)] = &answer[..] else { panic!("{answer:?}") };
+    let [(Message::Decline(decline), _)] = &answer[..] else { panic!("{answer:?}") };
     assert!(decline.reason.code == ReasonCode::Busy && decline.retry_after_ms > 0, "{decline:?}");
 }
 
@@ -150,5 +151,5 @@ fn a_region_reports_which_contents_it_has() {
     );
     let (to, answer) = sent.0.lock().unwrap().pop().expect("an answer");
     let answer = open_frame(origin, &answer, |_| Err("nothing in it is signed".to_owned())).unwrap().messages;
-    assert_eq!((to, answer), (origin, vec![Message::Has(about, vec![(here, true), (elsewhere, false)])]));
+    assert_eq!((to, answer), (origin, vec![(Message::Has(about, vec![(here, true), (elsewhere, false)]), None)]));
 }

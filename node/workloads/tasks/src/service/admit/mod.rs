@@ -16,6 +16,7 @@ mod reading;
 use super::restrictions::Confinement;
 use super::{TaskError, TaskService, document_of};
 use bytes::Bytes;
+use consensus_core::admission::Release;
 use consensus_core::admission::{Admission, Guest, Quote, TaskKind, TaskNeeds, TaskOwner};
 use consensus_core::negotiation::{ListPrice, Need, Preferences};
 use cpi::ids::{ContentDigest, TaskId};
@@ -126,7 +127,9 @@ impl TaskService {
             needs: TaskNeeds::of(spec),
             restrictions: confinement.restrictions.clone(),
             quote: quoting::quote_of(&candidate, &prices),
+            min_release: Release::required_by(spec),
         };
+        wishes.min_release = record.min_release;
         Ok(AdmittedTask { record, document, need, least_need, wishes, prices, inherited, confinement })
     }
 

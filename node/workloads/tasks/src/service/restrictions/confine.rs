@@ -241,7 +241,7 @@ impl TaskService {
         let mut users = Vec::new();
         for task in self.read_model().tasks_before(|state| !state.is_ended(), None, usize::MAX)? {
             let is_own = task.custody.origin == self.parts.mesh.me();
-            if is_own && self.read_model().admission(&task).needs.features.contains(JobFeatures::LASTING_VOLUMES) {
+            if is_own && task.record.admission.needs.features.contains(JobFeatures::LASTING_VOLUMES) {
                 let volumes = stored_document(&task.record.document)?.job.lasting_volumes;
                 let has_it = volumes.iter().any(|it| it.site.as_ref().is_some_and(|site| site.id == volume));
                 users.extend(has_it.then_some(task.record.task));

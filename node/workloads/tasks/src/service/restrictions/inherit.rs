@@ -10,7 +10,6 @@ use crate::service::deferred::driver::stored_document;
 use crate::service::deferred::inputs::paired_array;
 use crate::service::inputs::{InputArtifact, named_inputs, unreadable_uploads};
 use crate::service::{TaskError, TaskService};
-use consensus_core::extension::tags;
 use consensus_store::Records;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
@@ -59,9 +58,9 @@ impl TaskService {
     }
 
     pub(crate) fn inherited_at_submission(&self, id: TaskId) -> Result<Restrictions, TaskError> {
-        let tag = self.read_model().records().task_extensions(id)?.get(tags::INHERITED_RESTRICTIONS);
-        let (residency, classifications) = tag.unwrap_or_default();
-        Ok(Restrictions::new(residency, classifications))
+        let task = self.read_model().records().task(id)?;
+        let inherited = task.map(|task| task.admission.restrictions).unwrap_or_default();
+        Ok(Restrictions::new(inherited.residency, inherited.classifications))
     }
 
     fn deferred_restrictions(&self, id: TaskId) -> Result<Restrictions, TaskError> {

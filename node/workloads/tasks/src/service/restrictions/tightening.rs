@@ -10,7 +10,6 @@ use crate::records::holdings::CASCADES;
 use crate::service::TaskService;
 use crate::service::deferred::driver::stored_document;
 use consensus_core::admission::TaskKind;
-use consensus_core::extension::tags;
 use consensus_core::negotiation::TaskState;
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::TaskDocument;
@@ -65,7 +64,7 @@ impl TaskService {
                 outside.push(OutsideTask {
                     id: task.record.task,
                     is_cancelled: task.custody.cancel.is_some(),
-                    has_unsaved_work: has_unsaved_work(&task, &self.read_model().admission(&task).kind, &spec),
+                    has_unsaved_work: has_unsaved_work(&task, &task.record.admission.kind, &spec),
                 });
             }
         }
@@ -90,8 +89,7 @@ impl TaskService {
             return Ok(false);
         }
 
-        let extensions = self.read_model().records().task_extensions(task.record.task).map_err(failed)?;
-        let residency = extensions.get(tags::CUSTODY_RESIDENCY);
+        let residency = &task.record.admission.restrictions.custody_residency;
         let custodians = self.admitted_members(residency.as_deref().unwrap_or(&task.record.need.residency));
         Ok(custodians.into_iter().any(|member| member != me && !policy.allows_custodian(member)))
     }

@@ -19,7 +19,6 @@ use crate::records::idempotency_row;
 use crate::spending::Reservation;
 use bytes::Bytes;
 use consensus_core::admission::{Admission, TaskKind};
-use consensus_core::extension::{Extensions, tags};
 use consensus_core::negotiation::{Pin, Scores, Submission};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -84,30 +83,12 @@ pub(crate) struct AcceptedTask {
     _guards: Vec<OwnedMutexGuard<()>>,
 }
 
-/// The tags of a new task. Custodians of earlier releases do not know its record, so the restrictions have their own.
-fn tags_of(record: &Admission, is_recorded: bool) -> Extensions {
-    let restrictions = &record.restrictions;
-    let mut extensions = Extensions::default();
-
-    if is_recorded {
-        extensions.set(tags::ADMISSION, record);
-    }
-    if !restrictions.residency.is_empty() || !restrictions.classifications.is_empty() {
-        let inherited = (restrictions.residency.clone(), restrictions.classifications.clone());
-        extensions.set(tags::INHERITED_RESTRICTIONS, &inherited);
-    }
-    if let Some(residency) = &restrictions.custody_residency {
-        extensions.set(tags::CUSTODY_RESIDENCY, residency);
-    }
-    extensions
-}
-
 /// An admitted task on its way to the negotiator.
 pub(super) struct Placement {
     pub task: TaskId,
     pub new: NewTask,
     pub admitted: AdmittedTask,
-    /// False if an earlier release admitted its array. The conversion for such tasks then derives its record.
+    /// False if an earlier release admitted its array. Its record is then inferred from its document.
     pub is_recorded: bool,
     pub batch: BatchSize,
 }
@@ -289,7 +270,7 @@ impl TaskService {
         let Placement { task, new, admitted, is_recorded, batch } = placement;
         let AdmittedTask { record, document, need, wishes, confinement, .. } = admitted;
 
-        let submission = Submission {
+        let mut submission = Submission {
             task,
             principal: new.principal.chars().take(128).collect(),
             idempotency_key: new.idempotency_key,
@@ -300,13 +281,20 @@ impl TaskService {
             retry: new.spec.retry.clone(),
             plan: new.plan,
             scores: new.pin.map_or(Scores::NotAsked, |pin| Scores::Pinned(Box::new(pin))),
+            admission: None,
+            proof: None,
         };
+        let admission = if is_recorded {
+            record
+        } else {
+            Admission { restrictions: record.restrictions, ..submission.inferred_admission() }
+        };
+        submission.admission = Some(Box::new(admission));
 
         let records = self.store_of_records();
         confinement.restrict_volumes(records).await.map_err(TaskError::Refused)?;
 
-        let extensions = tags_of(&record, is_recorded);
-        match self.parts.negotiation.submit_admitted(submission, new.slot, extensions, batch).await {
+        match self.parts.negotiation.submit_admitted(submission, new.slot, batch).await {
             Ok(_) => Ok(()),
             Err(SubmitError::Handle(error)) => Err(error.into()),
             Err(SubmitError::Refused(reason)) => {

@@ -1,16 +1,18 @@
-//! The phrases by which older releases recognise a [`Cause`] or an event. Changing one misleads those releases; the rest
-//! of each message is free.
+//! The phrases that mark the [`Cause`] of a `Reason`, which has no field for one.
+//!
+//! An executor reports only a `Reason` or a text, and a task's history stores only those. The node classifies them here,
+//! and nowhere else. Stored reasons keep these phrases, so they must not change; the rest of each message is free.
 
-use crate::negotiation::{Cause, TaskEvent};
+use super::cause::Cause;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::DurationText;
 
-pub(crate) const EVICTED_BY: &str = "evicted by the operator of ";
-pub(crate) const NOT_STARTED_IN: &str = "not started in pool ";
-pub(crate) const WORK_ORDER: &str = "work order ";
-pub(crate) const WAITING_FOR_ORDER_IN: &str = "waiting for a work order in ";
-pub(crate) const LIMIT_OF_POOL: &str = "limit of pool ";
-pub(crate) const RUNS_LIMITED_TO: &str = "the region limits runs to ";
+pub(super) const EVICTED_BY: &str = "evicted by the operator of ";
+pub(super) const NOT_STARTED_IN: &str = "not started in pool ";
+pub(super) const WORK_ORDER: &str = "work order ";
+pub(super) const WAITING_FOR_ORDER_IN: &str = "waiting for a work order in ";
+pub(super) const LIMIT_OF_POOL: &str = "limit of pool ";
+pub(super) const RUNS_LIMITED_TO: &str = "the region limits runs to ";
 /// Begins the activity report of a run that its platform has not started.
 pub const PENDING_ON_PLATFORM: &str = "pending on the platform: ";
 /// Begins the activity report of a run whose platform is down.
@@ -18,8 +20,8 @@ pub const PLATFORM_DOWN: &str = "waiting for the platform to respond: ";
 const ON_CORES: &str = " on cores is ";
 const PROMISED_IN: &str = "promised to start in ";
 
-/// The cause of a reason that comes without one: from an older peer or row, or through a released Rust type.
-pub fn cause_of(reason: &Reason) -> Cause {
+/// The cause of a reason that comes without one: from this node's executor or ranking, or from a task's history.
+pub(super) fn cause_of(reason: &Reason) -> Cause {
     let starts = |prefix: &str| reason.detail.starts_with(prefix);
     match reason.code {
         _ if starts(NOT_STARTED_IN) => Cause::StartFailure,
@@ -60,15 +62,6 @@ pub fn waiting_reason(report: &str) -> Option<Reason> {
 }
 
 /// The detail of an `Awarded` event.
-pub(crate) fn promise_detail(start_in_ms: u64) -> String {
+pub(super) fn promise_detail(start_in_ms: u64) -> String {
     if start_in_ms == 0 { String::new() } else { format!("{PROMISED_IN}{}", DurationText { ms: start_in_ms }) }
-}
-
-impl TaskEvent {
-    /// For an `Awarded` event, the time until the start that its detail promises, in ms; 0 for an immediate start. Prefer
-    /// [`crate::extension::tags::PROMISED_START_MS`].
-    pub fn promised_start_ms(&self) -> u64 {
-        let promise = self.detail.strip_prefix(PROMISED_IN).and_then(|rest| rest.parse::<DurationText>().ok());
-        promise.map_or(0, |promise| promise.ms)
-    }
 }

@@ -1,14 +1,14 @@
-//! Derives the record of a task that has none: an earlier release admitted it, or a released function submitted it.
+//! Infers the record of a task that has none: it was recovered from its lease, a simulation submitted it, or it is
+//! being converted from the records of a release before 0.5.0.
 //!
-//! This is the only code that infers a kind from a document. It requires every mark that an earlier release gave to
-//! tasks of that kind, because a user's task may have some of them by chance.
+//! This is the only code that infers a kind from a document. It requires every mark that the node gives to tasks of
+//! that kind, because a user's task may have some of them by chance.
 
-use super::{Admission, RunKind, RunProfile, TaskKind, TaskNeeds, TaskOwner, TaskRestrictions};
-use crate::extension::{Extensions, tags};
-use crate::legacy::split_owner;
+use super::split_owner;
+use super::{Admission, RunKind, RunProfile, TaskKind, TaskNeeds, TaskOwner};
 use crate::negotiation::recovery::UNVERIFIED_OWNER;
 use crate::negotiation::volumes::host_key;
-use crate::negotiation::{Need, RunTime, Submission, TaskRecord, read_document};
+use crate::negotiation::{Need, RunTime, read_document};
 use cpi::task::job::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, EnvironmentStage, JobFeatures};
 use cpi::task::{Durability, TaskDocument};
 
@@ -19,63 +19,21 @@ const VERSION_VARIABLE: &str = "SERVICE_VERSION";
 const OWN_NETWORK_VARIABLE: &str = "SERVICE_OWN_NETWORK";
 
 /// What is known of a task without a record.
-struct Evidence<'a> {
-    principal: &'a str,
-    idempotency_key: Option<&'a str>,
-    document: &'a [u8],
-    need: &'a Need,
-    is_pinned: bool,
-    extensions: &'a Extensions,
-}
-
-impl Admission {
-    /// The record in a task's `extensions`, or else the one that its stored form implies.
-    pub fn of_task(task: &TaskRecord, extensions: &Extensions) -> Self {
-        if let Some(admission) = extensions.get(tags::ADMISSION) {
-            return admission;
-        }
-
-        let evidence = Evidence {
-            principal: &task.principal,
-            idempotency_key: task.idempotency_key.as_deref(),
-            document: &task.document,
-            need: &task.need,
-            is_pinned: extensions.get(tags::PIN).is_some(),
-            extensions,
-        };
-        evidence.admission()
-    }
-
-    /// Like [`Self::of_task`], for a task that is being submitted.
-    pub(crate) fn of_submission(submission: &Submission, extensions: &Extensions) -> Self {
-        if let Some(admission) = extensions.get(tags::ADMISSION) {
-            return admission;
-        }
-
-        let evidence = Evidence {
-            principal: &submission.principal,
-            idempotency_key: submission.idempotency_key.as_deref(),
-            document: &submission.document,
-            need: &submission.need,
-            is_pinned: submission.scores.pin().is_some(),
-            extensions,
-        };
-        evidence.admission()
-    }
+pub struct Evidence<'a> {
+    pub principal: &'a str,
+    pub idempotency_key: Option<&'a str>,
+    pub document: &'a [u8],
+    pub need: &'a Need,
+    pub is_pinned: bool,
+    /// The profile of the lease from which the task was recovered.
+    pub profile: Option<&'a RunProfile>,
 }
 
 impl RunProfile {
-    /// The profile in the `extensions` of an ask or a lease, or else the one that its document implies.
-    pub fn of_run(document: &[u8], extensions: &Extensions) -> Self {
-        let implied = || read_document(document).map(|task| Self::of_document(&task, extensions)).unwrap_or_default();
-        extensions.get(tags::RUN_PROFILE).unwrap_or_else(implied)
-    }
-
-    /// The profile of a parsed document. Only its kind and its guest are taken from `extensions`.
-    pub(crate) fn of_document(task: &TaskDocument, extensions: &Extensions) -> Self {
-        let sent = extensions.get(tags::RUN_PROFILE);
-        let kind = sent.as_ref().map_or_else(|| RunKind::implied_by(task), |sent| sent.kind);
-        Self { kind, needs: TaskNeeds::of(task), guest: sent.and_then(|sent| sent.guest) }
+    /// The profile that a document implies, for a lease that was granted without one.
+    pub fn inferred(document: &[u8]) -> Self {
+        let of = |task| Self { kind: RunKind::implied_by(&task), needs: TaskNeeds::of(&task), guest: None };
+        read_document(document).map(of).unwrap_or_default()
     }
 }
 
@@ -104,7 +62,7 @@ impl TaskNeeds {
     pub(crate) fn implied_by(task: Option<&TaskDocument>, need: &Need) -> Self {
         let mut needs = task.map(Self::of).unwrap_or_default();
 
-        // A caller of a released function may pass a need whose chips the document lacks.
+        // A simulation may pass a need whose chips the document lacks.
         let decides_stop = |task: &TaskDocument| {
             task.job.grace_period.is_some() || task.job.checkpoint.is_some() || !task.job.uploads.is_empty()
         };
@@ -116,7 +74,8 @@ impl TaskNeeds {
 }
 
 impl Evidence<'_> {
-    fn admission(&self) -> Admission {
+    /// The inferred record. It has no restrictions and no quote.
+    pub fn admission(&self) -> Admission {
         let task = read_document(self.document).ok();
         let needs = TaskNeeds::implied_by(task.as_ref(), self.need);
 
@@ -126,19 +85,15 @@ impl Evidence<'_> {
             kind => kind,
         };
 
-        let (residency, classifications) = self.extensions.get(tags::INHERITED_RESTRICTIONS).unwrap_or_default();
-        let custody_residency = self.extensions.get(tags::CUSTODY_RESIDENCY);
-        let restrictions = TaskRestrictions { residency, classifications, custody_residency };
-
         // A task that was recovered from its lease keeps the pseudonym that its provider knows.
-        let guest = self.extensions.get(tags::RUN_PROFILE).and_then(|profile| profile.guest);
+        let guest = self.profile.and_then(|profile| profile.guest);
 
-        Admission { kind, owner: TaskOwner::of_principal(self.principal), guest, needs, restrictions, quote: None }
+        Admission { kind, owner: TaskOwner::of_principal(self.principal), guest, needs, ..Admission::default() }
     }
 
     /// A task that was recovered from its lease has lost its key, but may have the lease's profile.
     fn may_be_replica(&self) -> bool {
-        if let Some(profile) = self.extensions.get(tags::RUN_PROFILE) {
+        if let Some(profile) = self.profile {
             return profile.kind.replica_group().is_some();
         }
 
@@ -216,27 +171,25 @@ fn as_volume_copy(task: &TaskDocument) -> Option<TaskKind> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_base::time::Timestamp;
     use cpi::dictionary::Dictionary;
-    use cpi::ids::TaskId;
     use serde_json::{Value, json};
 
-    fn record(document: &Value, key: Option<&str>) -> TaskRecord {
-        let document = bytes::Bytes::from(document.to_string());
+    fn infer(document: &Value, idempotency_key: Option<&str>) -> Admission {
+        let document = document.to_string().into_bytes();
         let need = Need::of(&read_document(&document).unwrap().spec, &Dictionary::first());
-
-        TaskRecord {
-            task: TaskId([1; 16]),
-            principal: "ada/vision".to_owned(),
-            idempotency_key: key.map(str::to_owned),
-            document,
-            need,
-            submitted: Timestamp(1),
+        Evidence {
+            principal: "ada/vision",
+            idempotency_key,
+            document: &document,
+            need: &need,
+            is_pinned: false,
+            profile: None,
         }
+        .admission()
     }
 
     fn kind(document: &Value, key: Option<&str>) -> TaskKind {
-        Admission::of_task(&record(document, key), &Extensions::default()).kind
+        infer(document, key).kind
     }
 
     fn replica() -> Value {
@@ -264,30 +217,17 @@ mod tests {
     }
 
     #[test]
-    fn replicas_of_older_and_newer_origins_share_a_group() {
-        let task = record(&replica(), Some("service:1:7"));
-        let admission = Admission::of_task(&task, &Extensions::default());
-
-        assert_eq!(RunProfile::of_run(&task.document, &Extensions::default()).kind, RunProfile::from(&admission).kind);
+    fn a_task_and_its_lease_imply_the_same_group() {
+        let admission = infer(&replica(), Some("service:1:7"));
+        assert_eq!(RunProfile::inferred(replica().to_string().as_bytes()).kind, RunProfile::from(&admission).kind);
     }
 
     #[test]
-    fn a_sent_profile_overrides_the_marks() {
-        let task = read_document(replica().to_string().as_bytes()).unwrap();
-        let sent = Extensions::of(tags::RUN_PROFILE, &RunProfile::default());
-
-        assert_eq!(RunProfile::of_document(&task, &sent).kind, RunKind::Batch);
-    }
-
-    #[test]
-    fn an_older_task_keeps_its_owner_and_restrictions_and_has_no_ceiling() {
-        let task = record(&json!({ "name": "t", "command": ["x"], "env": { "SERVICE_VERSION": "1.4" } }), None);
-        let inherited = (vec!["CN".to_owned()], vec!["secret".to_owned()]);
-        let admission = Admission::of_task(&task, &Extensions::of(tags::INHERITED_RESTRICTIONS, &inherited));
+    fn an_inferred_record_has_the_owner_and_no_ceiling() {
+        let admission = infer(&json!({ "name": "t", "command": ["x"], "env": { "SERVICE_VERSION": "1.4" } }), None);
 
         assert_eq!(admission.kind, TaskKind::Batch);
         assert_eq!(admission.owner, TaskOwner { project: "vision".to_owned(), user: "ada".to_owned() });
-        assert_eq!((admission.restrictions.residency, admission.restrictions.classifications), inherited);
         assert_eq!(admission.quote, None);
     }
 }

@@ -1,31 +1,9 @@
-//! Extensions and signed statements, on the wire and on disk.
+//! Signed statements on disk.
 
 use super::*;
 use consensus_base::time::Timestamp;
-use consensus_core::extension::{Extensions, Tag};
 use consensus_core::negotiation::{Attempt, Message, PlanRequest, TaskState};
 use cpi::ids::PlanId;
-
-const UNKNOWN: Tag<u64> = Tag::optional(9_000);
-
-#[tokio::test]
-async fn an_unknown_tag_survives_a_restart_and_later_writes() {
-    let (dir, id) = (tempfile::tempdir().unwrap(), submission(1).task);
-    let (hub, one, mut two) = pair(dir.path(), false).await;
-    let (input, tagged) = (Input::Submit(Box::new(submission(1))), Extensions::of(UNKNOWN, &7));
-    one.handle.update(move |machine, now| machine.handle_extended(now, input, tagged)).await.unwrap();
-    until(&one, id, |task| task.summary.state == TaskState::Running).await;
-    one.stop().await;
-    let one = start_region(&hub, MemberId(1), dir.path(), 0, false);
-    introduce(&one, &mut two).await;
-    one.handle.cancel(id, "ada".to_owned()).await.unwrap();
-    until(&one, id, |task| task.summary.state.is_ended()).await;
-    let stored = one.handle.read_model().records().task_extensions(id).unwrap();
-    assert_eq!(stored.get(UNKNOWN), Some(7));
-    assert_ne!(stored, Extensions::of(UNKNOWN, &7), "the cancellation added a tag");
-    one.stop().await;
-    two.stop().await;
-}
 
 #[tokio::test]
 async fn the_signed_statements_of_a_run_outlive_its_task() {
