@@ -23,7 +23,7 @@ pub(crate) struct Step {
     pub run: fn(&Records) -> Result<(), StoreError>,
 }
 
-pub(crate) const STEPS: &[Step] = &[Step { name: "tasks, leases and events", format: 6, run: tasks::run },];
+pub(crate) const STEPS: &[Step] = &[Step { name: "tasks, leases and events", format: 6, run: tasks::run }];
 
 /// Runs those of `steps` that rows of `from_format` need.
 pub(crate) fn run(steps: &[Step], from_format: u32, records: &Records) -> Result<(), StoreError> {

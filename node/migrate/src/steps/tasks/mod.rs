@@ -154,7 +154,12 @@ fn convert<K: Key, V>(
 }
 
 /// Reads the tags of a row, and adds their removal to `batch`.
-fn take_tags<K: Key>(records: &Records, batch: &mut RecordBatch, table: Table<K, Tags>, key: &K) -> Result<Tags, StoreError> {
+fn take_tags<K: Key>(
+    records: &Records,
+    batch: &mut RecordBatch,
+    table: Table<K, Tags>,
+    key: &K,
+) -> Result<Tags, StoreError> {
     let Some(tags) = table.get(records, key)? else { return Ok(Tags::default()) };
     table.delete(batch, key);
     Ok(tags)

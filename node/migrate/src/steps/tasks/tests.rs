@@ -60,7 +60,11 @@ fn every_golden_row_converts() {
     assert_converts(CUSTODY, |id| id, recorded("CUSTODY"));
     assert_converts(TOMBSTONES, |id| id, recorded("TOMBSTONES"));
     assert_converts(EVENTS, |id| (id, 1), recorded("EVENTS").into_iter().chain(recorded_type("core/event")));
-    assert_converts(DECISIONS, |id| (id, RUN.1), recorded("DECISIONS").into_iter().chain(recorded_type("core/decision")));
+    assert_converts(
+        DECISIONS,
+        |id| (id, RUN.1),
+        recorded("DECISIONS").into_iter().chain(recorded_type("core/decision")),
+    );
     assert_converts(LEASES, |id| (id, RUN.1), recorded("LEASES").into_iter().chain(recorded_type("core/lease")));
 
     let deferred: Table<TaskId, (old::Deferred<String>, Snapshot)> = Table::bincode::<2>(tables::DEFERRED_TASKS);
@@ -142,7 +146,21 @@ fn an_unknown_or_undecodable_tag_fails_the_step() {
 #[test]
 fn packed_terms_are_unpacked() {
     let words = [1, 2, 3, 4, 5 | (901 << 16), 6 | (100 << 16), 7, 8 | (500 << 16), 9 | (10 << 16), 11 | (14 << 16)];
-    let expected = Terms { price: 1, start: 2, data: 3, latency: 4, carbon: 5, keep: 6, fragmentation: 7, affinity: 8, waiting: 9, running: 10, failure: 11, external: External::Term(12), credit: Some(CreditTerm { score: 900, term: 100, weight: 500 }) };
+    let expected = Terms {
+        price: 1,
+        start: 2,
+        data: 3,
+        latency: 4,
+        carbon: 5,
+        keep: 6,
+        fragmentation: 7,
+        affinity: 8,
+        waiting: 9,
+        running: 10,
+        failure: 11,
+        external: External::Term(12),
+        credit: Some(CreditTerm { score: 900, term: 100, weight: 500 }),
+    };
     assert_eq!(old::unpack_terms(words), expected);
     assert_eq!(old::unpack_terms([0; 10]), Terms::default());
 }

@@ -115,7 +115,7 @@ impl Accounts {
     /// The owner of a task, if it was submitted here. Blocks.
     fn task_owner(&self, task: TaskId) -> Result<Option<TaskOwner>, ApiError> {
         let entry = self.store.tasks.task(task).map_err(internal)?.filter(|entry| entry.custody.origin == self.me);
-        Ok(entry.map(|entry| entry.record.admission.owner))
+        Ok(entry.map(|entry| entry.record.admission.owner.clone()))
     }
 
     /// Reads the ceiling of a task, if it has one. `open` are its runs without a final receipt. Blocks.
