@@ -2,7 +2,7 @@
 //! counts as.
 //!
 //! Only the holder acts on these fields. Providers get the document without them, but for `capacity: spot` in a round
-//! that asks for spot capacity, so that those of earlier releases can run the task.
+//! that asks for spot capacity.
 
 use super::Origin;
 use super::placing::ranked;

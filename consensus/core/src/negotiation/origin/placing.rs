@@ -184,8 +184,6 @@ impl Origin {
         };
         let silent = round.asked.values().any(|a| a.status == AskStatus::Silent);
         let may_commit = self.config.commit_if
-            // An earlier release would find no new feature in such a document, accept it, and fail the task.
-            && !features.contains(JobFeatures::HUB_DATASETS)
             && !compare.contains(&favourite)
             && (first || !silent)
             && self.is_clear(round, favourite);

@@ -252,7 +252,7 @@ impl Origin {
         let candidate = best.and_then(|m| plan.candidates.iter().find(|c| c.member == m));
         match candidate {
             Some(candidate) if plan.request.hold => {
-                let ask = ask(&plan.request, &plan.profile, candidate, fence, AskMode::Hold { ttl_ms });
+                let ask = ask(&plan.request, &plan.profile, candidate, fence, AskMode::Hold { ttl_ms }, None);
                 out.send(candidate.member, ask);
                 plan.holding = Some(candidate.member);
                 plan.fence = fence;
@@ -348,8 +348,7 @@ impl Origin {
             need: task.need.clone(),
             limits: Limits { price_hour_micro_max: Some(offer.price_hour_micro), start_in_ms_max: None },
             document: task.document.clone(),
-            custodians: task.custody.custodians.clone(),
-        };
+            custodians: task.custody.custodians.clone(), profile: task.profile(), min_release: task.admission.min_release };
         let mode = AskMode::Hold { ttl_ms: offer.hold_ms };
         let size = offer.quantity;
         let taken = Some((offer.target.clone(), size));
@@ -361,7 +360,7 @@ impl Origin {
         round.asked.insert(member, asked);
         task.phase = Phase::Placing(Box::new(round));
         task.counts_at(Some(member), &mut self.directory);
-        let award = award_message(award, &task.profile());
+        let award = Message::Award(Box::new(award));
         self.placing += 1;
         self.charge(id, Some(size));
         out.send(member, award);

@@ -193,10 +193,9 @@ impl Provider {
         let checked = self.check(from, ask.task, &ask.need, ask.mode);
         let is_admitted = checked.is_ok();
         let mut picked = checked.and_then(|()| self.pick(wanted, &ask.targets, rng));
-        // An origin of an older release cannot ask for a listing.
         let is_declined_as_full = picked.as_ref().is_err_and(|refusal| is_full(refusal.reason.code));
-        if is_admitted && terms.map_or(is_declined_as_full, |terms| terms.listed_ms > 0 && ask.mode == AskMode::Quote) {
-            self.list(wanted, guest, &ask.targets, terms.as_ref(), rng);
+        if is_admitted && let Some(terms) = terms.filter(|terms| terms.listed_ms > 0 && ask.mode == AskMode::Quote) {
+            self.list(wanted, guest, &ask.targets, &terms, rng);
             self.review_changes(now, out);
             if is_declined_as_full {
                 // The review may have reserved servers for it.
@@ -213,7 +212,7 @@ impl Provider {
                 return;
             }
         };
-        let charging = self.charging_terms(now.wall, &ask.need, &fit);
+        let charging = self.charging_terms(now.wall, from, &ask.need, &fit);
         match ask.mode {
             AskMode::Quote => {
                 let offer = self.offer(from, &ask, (fit, charging), 0, rng);
@@ -334,14 +333,14 @@ impl Provider {
         if held && award.incarnation == self.incarnation && !self.disk_full {
             let hold = self.remove_hold(&attempt, true).expect("it was just found");
             let offer = hold.offer;
-            let (target, others, charging) = (offer.target, hold.others, hold.offer.charging);
+            let (target, others, charging) = (offer.target, hold.others, offer.charging);
             let terms = Terms {
                 target,
                 others,
                 quantity: offer.quantity,
                 price: offer.price_hour_micro,
                 charging,
-                spot: hold.offer.spot,
+                spot: offer.spot,
                 span: hold.span,
             };
             let task = LeasedTask { document: award.document, custodians: award.custodians, profile };
@@ -374,7 +373,7 @@ impl Provider {
         match picked {
             Ok(fit) => {
                 let task = LeasedTask { document: award.document, custodians: award.custodians, profile };
-                let charging = self.charging_terms(now.wall, &award.need, &fit);
+                let charging = self.charging_terms(now.wall, from, &award.need, &fit);
                 self.commit_fit(&wanted.claim, attempt, &award.need, (fit, charging), task, rng, out);
             }
             Err(Refusal { reason: why, retry_ms, .. }) => {

@@ -38,8 +38,8 @@ impl Provider {
         lease.facts_mut().stop_delay = Some((cancelled_at, arrived_at));
     }
 
-    /// The terms of a run in `fit`. `None` if the run is free and has no declared chips.
-    pub(super) fn charging_terms(&self, now: Timestamp, need: &Need, fit: &Fit) -> Option<ChargingTerms> {
+    /// The terms for `holder` of a run in `fit`. `None` if the run is free and has no declared chips.
+    pub(super) fn charging_terms(&self, now: Timestamp, holder: MemberId, need: &Need, fit: &Fit) -> Option<ChargingTerms> {
         let pool = self.capacity.pool(fit.chance.slot.pool);
         let is_declared = fit.quantity.chip_milli > 0
             && self.details.get(&pool.name).is_some_and(|it| it.declared_chips.contains(fit.target.class.as_str()));

@@ -383,7 +383,7 @@ impl Provider {
             pools.insert(lease.record.target.pool.to_string(), reason.clone());
             self.timers.arm(Due::Reorder(attempt.task), now.mono.plus_ms(ORDER_BARRED_MS));
         }
-        self.prepare_restart(now, attempt, &outcome, cause, out);
+        self.prepare_restart(now, attempt, &outcome, cause);
 
         let Some(lease) = self.leases.get_mut(&attempt) else { return };
         let record = lease.record_mut();
@@ -397,7 +397,7 @@ impl Provider {
     }
 
     /// Records what an unsuccessful run means for its task's next one. Call it before the lease ends.
-    fn prepare_restart(&mut self, now: Now, attempt: Attempt, outcome: &RunOutcome, cause: Cause, out: &Outbox) {
+    fn prepare_restart(&mut self, now: Now, attempt: Attempt, outcome: &RunOutcome, cause: Cause) {
         let (Some(lease), Some(reason)) = (self.leases.get(&attempt), &outcome.reason) else { return };
         let is_unwanted =
             matches!(cause, Cause::Eviction | Cause::Ban | Cause::BookingEnd | Cause::Preemption | Cause::OrderFailure);

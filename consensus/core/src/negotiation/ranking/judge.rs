@@ -244,7 +244,7 @@ pub(crate) fn judge(
         Some(_) if !region.active => Err(refuse(request, Clause::Region, ReasonCode::MemberSuspended, || {
             format!("{} is suspended", place.region)
         })),
-        Some(_) if digest.draining && digest.pools.iter().any(PoolDigest::is_disk_full) => {
+        Some(_) if digest.draining && digest.pools.iter().any(|pool| pool.is_disk_full) => {
             Err(refuse(request, Clause::Region, ReasonCode::DiskFull, || {
                 format!("{} has no disk space for new work", place.region)
             }))

@@ -56,8 +56,6 @@ pub(super) type Place = (u16, u16);
 const LISTED_PER_ORIGIN_MAX: usize = 1_024;
 /// The longest that one ask lists a task, in ms.
 const LISTED_MS_MAX: u64 = 24 * 3_600_000;
-/// How long a declined task of an older release stays listed, in ms. Its origin repeats the ask within 25 s.
-const UNCALLED_LISTED_MS: u64 = 30_000;
 /// A renewed listing causes a review if the last is older than this, in ms, because order also changes with time.
 const REVIEW_EVERY_MS: u64 = 20_000;
 
@@ -82,12 +80,9 @@ struct Listed {
     claim: Claim,
     guest: Guest,
     ways: Vec<Way>,
-    /// When it was first and last asked for, and when it is dropped.
+    /// When it was first asked for, and when it is dropped.
     since: Monotonic,
-    asked: Monotonic,
     until: Monotonic,
-    /// Whether its origin responds to calls. One of an older release finds the free capacity in the digest.
-    is_callable: bool,
     reserves: bool,
     /// The calls that its origin has not responded to.
     missed_calls: u8,
@@ -208,8 +203,7 @@ impl Provider {
         &mut self,
         wanted: FitRequest<'_>,
         guest: Guest,
-        targets: &[Target],
-        terms: Option<&QueueTerms>,
+        targets: &[Target], terms: &QueueTerms,
         rng: &mut ChaCha8Rng,
     ) {
         let FitRequest { from, task, claim, .. } = wanted;
@@ -219,15 +213,15 @@ impl Provider {
         if ways.is_empty() {
             return self.unlist(from, task);
         }
-        let listed_ms = terms.map_or(UNCALLED_LISTED_MS, |terms| terms.listed_ms.min(LISTED_MS_MAX));
-        let (until, reserves) = (now.plus_ms(listed_ms), terms.is_none_or(|terms| terms.reserves));
+        let until = now.plus_ms(terms.listed_ms.min(LISTED_MS_MAX));
+let reserves = terms.reserves;
         let calendar = &mut self.calendar;
         match calendar.listed.get_mut(&task).filter(|listed| listed.claim.origin == from) {
             Some(listed) => {
-                let is_same = listed.is_callable && listed.ways == ways && listed.reserves == reserves;
-                let (since, is_callable) = (listed.since, terms.is_some());
+                let is_same =  listed.ways == ways && listed.reserves == reserves;
+                let since = listed.since;
                 *listed =
-                    Listed { claim, guest, ways, since, asked: now, until, is_callable, reserves, missed_calls: 0 };
+                    Listed { claim, guest, ways, since,  until, reserves, missed_calls: 0 };
                 if is_same && now.since_ms(calendar.next_review) < REVIEW_EVERY_MS {
                     return;
                 }
@@ -239,9 +233,8 @@ impl Provider {
                 {
                     return;
                 }
-                let (is_callable, missed_calls) = (terms.is_some(), 0);
                 let listed =
-                    Listed { claim, guest, ways, since: now, asked: now, until, is_callable, reserves, missed_calls };
+                    Listed { claim, guest, ways, since: now,  until, reserves, missed_calls: 0 };
                 calendar.listed.insert(task, listed);
                 calendar.loads.insert((from, claim.project), claim.load);
             }

@@ -17,8 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long room is kept for one call, in ms, and how many calls an origin may miss.
 const CALL_MS: u64 = 2_000;
 const CALLS_MAX: u8 = 3;
-/// How long a task must be asked for without queue terms before it counts, in ms. Most go elsewhere at once.
-const PERSISTS_MS: u64 = 5_000;
 /// The shortest pause between reviews, in ms. It grows by 1 ms for so many leases and listed tasks, to bound their cost.
 const PAUSE_MS: u64 = 5;
 const ITEMS_PER_MS: usize = 50;
@@ -45,7 +43,7 @@ impl Provider {
         let mut reclaimable = BTreeMap::new();
         for (_, task) in self.queue(now.mono) {
             let Some(listed) = self.calendar.listed.get(&task) else { continue };
-            let (claim, is_callable, reserves) = (Claim { now, ..listed.claim }, listed.is_callable, listed.reserves);
+            let (claim, reserves) = (Claim { now, ..listed.claim },  listed.reserves);
             let ways: Vec<Way> = listed.ways.iter().copied().filter(|way| self.is_open(&claim, way)).collect();
             let reservations = &mut self.calendar.reservations;
             let firm = reservations.iter().position(|it| it.holder.task == task).map(|at| reservations.remove(at));
@@ -53,13 +51,13 @@ impl Provider {
                 continue;
             }
             let room = |way: &Way| Some((*way, self.find_room(way.place, &way.each, way.ranks, &claim)?));
-            let (callable, mut victims) = (|| ways.iter().filter(|_| is_callable), Victims::default());
+            let mut victims = Victims::default();
             let reclaim = |way: &Way| {
                 let most = *reclaimable.entry(way.place).or_insert_with(|| self.reclaimable(way.place.0, way.place.1));
                 most.filter(|most| most.may_fit(&way.each, &way.size()))?;
                 Some((*way, self.reclaim(way.place, (&way.each, way.ranks), &claim, &mut victims)?))
             };
-            let found = callable().find_map(room).or_else(|| callable().find_map(reclaim));
+            let found = ways.iter().find_map(room).or_else(|| ways.iter().find_map(reclaim));
             if let Some((way, (chance, others))) = found {
                 self.make_yield(&victims);
                 self.call(&claim, &way, chance.slot, others, out);
@@ -101,9 +99,8 @@ impl Provider {
 
     /// The listed tasks in the order in which they are served.
     pub(super) fn queue(&self, now: Monotonic) -> Vec<((Tier, Turn), TaskId)> {
-        let counts = |listed: &&Listed| listed.is_callable || listed.asked.since_ms(listed.since) >= PERSISTS_MS;
         let keyed = |it: &Listed| Some((self.place_in_queue(now, &it.claim, it.ways.first()?), it.claim.task));
-        let mut queue: Vec<_> = self.calendar.listed.values().filter(counts).filter_map(keyed).collect();
+        let mut queue: Vec<_> = self.calendar.listed.values().filter_map(keyed).collect();
         queue.sort_unstable();
         queue
     }

@@ -37,7 +37,7 @@ pub(in crate::negotiation::provider) struct Claim {
     pub(super) priority: u8,
     /// On this node's monotonic clock, which may have begun later.
     pub(super) submitted: i64,
-    /// False for plans and for tasks of older releases.
+    /// False for plans.
     pub(super) is_predicted: bool,
 }
 
