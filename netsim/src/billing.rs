@@ -15,7 +15,7 @@ use consensus_billing::period::Calendar;
 use consensus_billing::receipt::{Ground, Message, SignedReceipt};
 use consensus_billing::run::{Run, Side};
 use consensus_billing::{Billing, Config, DAY_MS, Identity, Observation, SettlementConfig, store};
-use consensus_core::negotiation::{Attempt, ChargedRun, CheckpointMark, Record, RunNotice};
+use consensus_core::negotiation::{Attempt, CheckpointMark, Record, RunNotice};
 use cpi::ids::{MemberId, TaskId};
 use ed25519_dalek::SigningKey;
 use rand::{RngExt as _, SeedableRng as _};

@@ -153,7 +153,7 @@ impl Shapes {
                 deadline_ms,
                 retry: spec.retry.clone(),
                 plan: None,
-                scores: Scores::NotAsked,
+                scores: Scores::NotAsked, admission: None, proof: None
             }
         });
         let mut submission = Submission { task: task_id(number), ..template.clone() };

@@ -2,7 +2,7 @@
 
 use super::wire::{self, FetchResponse, Manifest, Pages};
 use super::*;
-use crate::negotiation::{Digest, DigestPace, Shape};
+use crate::negotiation::{DigestPace, Shape};
 use bytes::Bytes;
 use consensus_base::time::Monotonic;
 use cpi::ids::{MemberId, StableKey};

@@ -73,7 +73,7 @@ impl Net {
                 }
                 Action::Cancel { task, by } => {
                     self.make(index, task, |record| {
-                        let mark = CancelMark { by: principal.clone(), at: Timestamp(0) };
+                        let mark = CancelMark { by: by.clone(), at: Timestamp(0) };
                         let _ = record.cancel(mark);
                     });
                 }

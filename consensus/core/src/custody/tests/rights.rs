@@ -82,6 +82,6 @@ fn a_list_that_the_origin_removes_is_forgotten() {
     assert!(net.nodes[1].disk.allowed.is_empty());
 }
 
-fn somebody() -> crate::negotiation::Canceller {
+pub(super) fn somebody() -> crate::negotiation::Canceller {
     crate::negotiation::Canceller { principal: "somebody".into(), member: None, is_budget: false }
 }

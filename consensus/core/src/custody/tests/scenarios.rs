@@ -376,7 +376,7 @@ fn cancellation_during_a_claim_is_not_lost() {
     net.crash(0);
     net.restart(0);
     assert!(!net.holds(0, task), "the claim is still in progress");
-    net.feed(0, Input::Cancel { task, principal: "p".to_owned() });
+    net.feed(0, Input::Cancel { task, by: super::rights::somebody() });
     assert!(net.run_until(2_000, |n| n.nodes[0].working.get(&task).is_some_and(|r| r.cancel.is_some())));
     assert!(net.violations.is_empty(), "{:?}", net.violations);
 }

@@ -5,7 +5,6 @@ use super::round::{AskStatus, Asked, Round};
 use super::task::{Bound, Phase};
 use crate::custody::Binding;
 use crate::negotiation::amount::elapsed_in_words;
-use crate::negotiation::charging::ChargingTerms;
 use crate::negotiation::decision::Answer;
 use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::message::{Accepted, Attempt, Message};

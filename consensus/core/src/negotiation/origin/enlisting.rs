@@ -10,8 +10,9 @@ use super::projects::{Projects, size_range};
 use super::queueing::places;
 use super::task::{Phase, Task};
 use crate::negotiation::counter::Counter;
+use crate::negotiation::features::AskDetails;
 use crate::negotiation::features::ask_message;
-use crate::negotiation::message::{Ask, AskMode, Limits, Message};
+use crate::negotiation::message::{Ask, AskMode, Limits};
 use crate::negotiation::notice::Notice;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::queueing::{Called, QueueTerms};
@@ -184,6 +185,7 @@ impl Origin {
                 round: 1,
                 document: Some(task.document.clone()),
                 custodians: Vec::new(),
+                details: AskDetails::default(),
             };
             let terms = QueueTerms { listed_ms, reserves, ..task.queue_terms(now.mono, &self.projects) };
             out.send(member, ask_message(ask, &task.profile(), task.admission.min_release, Some(terms)));

@@ -15,7 +15,7 @@ use crate::negotiation::document::{edit_document, read_document};
 use crate::negotiation::input::Submission;
 use crate::negotiation::need::Need;
 use crate::negotiation::outbox::Outbox;
-use crate::negotiation::spot::{SpotHistory, SpotTerms};
+use crate::negotiation::spot::SpotTerms;
 use bytes::Bytes;
 use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::{Fence, TaskId};

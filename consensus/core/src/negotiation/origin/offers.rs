@@ -12,6 +12,7 @@ use crate::negotiation::counter::{Counter, Line, ROUNDS_MAX, Side};
 use crate::negotiation::decision::Answer;
 use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::facts::EventFacts;
+use crate::negotiation::features::AskDetails;
 use crate::negotiation::features::ask_message;
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer, TARGETS_MAX};
 use crate::negotiation::need::Preferences;
@@ -298,6 +299,7 @@ impl Origin {
             round: round_before + 1,
             document: Some(task.document.clone()),
             custodians: task.custody.custodians.clone(),
+            details: AskDetails::default(),
         };
         if let Some(asked) = round.asked.get_mut(&member) {
             asked.at = now.mono;

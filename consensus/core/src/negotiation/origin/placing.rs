@@ -13,6 +13,7 @@ use crate::negotiation::amount::price_in_words;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::decision::{Answer, Ranked};
 use crate::negotiation::event::{Actor, EventKind, TaskState};
+use crate::negotiation::features::AskDetails;
 use crate::negotiation::features::ask_message;
 use crate::negotiation::message::{Ask, AskMode, Limits};
 use crate::negotiation::outbox::Outbox;
@@ -254,6 +255,7 @@ impl Origin {
                 round: 1,
                 document: Some(task.document.clone()),
                 custodians: task.custody.custodians.clone(),
+                details: AskDetails::default(),
             };
             let taken = candidate.targets.first().map(|t| (t.clone(), candidate.quantity));
             if let (Some(region), Some((target, quantity))) = (self.directory.get_mut(member), &taken) {

@@ -15,6 +15,7 @@ use crate::negotiation::action::Action;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::decision::{Answer, Clause, Ranked, Refused};
 use crate::negotiation::document::read_document;
+use crate::negotiation::features::AskDetails;
 use crate::negotiation::features::ask_message;
 use crate::negotiation::input::{PlanRequest, Submission};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
@@ -348,7 +349,10 @@ impl Origin {
             need: task.need.clone(),
             limits: Limits { price_hour_micro_max: Some(offer.price_hour_micro), start_in_ms_max: None },
             document: task.document.clone(),
-            custodians: task.custody.custodians.clone(), profile: task.profile(), min_release: task.admission.min_release };
+            custodians: task.custody.custodians.clone(),
+            profile: task.profile(),
+            min_release: task.admission.min_release,
+        };
         let mode = AskMode::Hold { ttl_ms: offer.hold_ms };
         let size = offer.quantity;
         let taken = Some((offer.target.clone(), size));
@@ -388,6 +392,7 @@ fn ask(
         round: 1,
         document: Some(request.document.clone()),
         custodians: Vec::new(),
+        details: AskDetails::default(),
     };
     ask_message(ask, profile, request.wishes.min_release, queue)
 }

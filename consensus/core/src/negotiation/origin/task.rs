@@ -17,7 +17,6 @@ use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::outage::interruptions_max;
 use crate::negotiation::outcome::{EndedRun, RunOutcome};
 use crate::negotiation::record::Record;
-use crate::negotiation::spot::SpotHistory;
 use crate::negotiation::target::Target;
 use bytes::Bytes;
 use consensus_base::time::{Monotonic, Now};

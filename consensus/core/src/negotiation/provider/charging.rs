@@ -5,7 +5,6 @@ use super::fitting::Fit;
 use crate::negotiation::charging::{ChargingTerms, PERIODS_MAX};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::need::Need;
-use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::LeasePhase;
 use consensus_base::time::{Now, Timestamp};
 use cpi::ids::MemberId;
@@ -39,7 +38,13 @@ impl Provider {
     }
 
     /// The terms for `holder` of a run in `fit`. `None` if the run is free and has no declared chips.
-    pub(super) fn charging_terms(&self, now: Timestamp, holder: MemberId, need: &Need, fit: &Fit) -> Option<ChargingTerms> {
+    pub(super) fn charging_terms(
+        &self,
+        now: Timestamp,
+        holder: MemberId,
+        need: &Need,
+        fit: &Fit,
+    ) -> Option<ChargingTerms> {
         let pool = self.capacity.pool(fit.chance.slot.pool);
         let is_declared = fit.quantity.chip_milli > 0
             && self.details.get(&pool.name).is_some_and(|it| it.declared_chips.contains(fit.target.class.as_str()));

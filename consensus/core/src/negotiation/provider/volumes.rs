@@ -1,7 +1,6 @@
 //! The provider's part in lasting volumes: their admission and price, and the runs that use one.
 
 use super::Provider;
-use crate::admission::RunProfile;
 use crate::negotiation::document::read_document;
 use crate::negotiation::message::AskMode;
 use crate::negotiation::need::Need;

@@ -42,7 +42,6 @@ impl Rack {
             self.net.settle();
             self.net.wait(step_ms);
             self.net.settle();
-            self.net.tails.clear();
         }
     }
 

@@ -3,7 +3,6 @@
 use super::net::Net;
 use super::{pool, submission, task, task_id};
 use crate::negotiation::*;
-use consensus_base::codec;
 use cpi::ids::{MemberId, PlanId};
 use cpi::reason::ReasonCode;
 

@@ -3,7 +3,7 @@
 use super::net::Net;
 use super::{submission, task, task_id};
 use crate::admission::{Admission, Guest, Pseudonym};
-use crate::negotiation::{Attempt, BookingOrder, Cause, HostInput, Input, NegotiationConfig, RunNotice};
+use crate::negotiation::{Attempt, BookingOrder, Cause, HostInput, Input, NegotiationConfig, RunNotice, Submission};
 use consensus_base::time::Timestamp;
 use cpi::reason::ReasonCode;
 use std::collections::BTreeMap;

@@ -20,7 +20,6 @@ use crate::deferred::DeferredTasks;
 use crate::records::{Summary, TaskRecords, TaskRecordsError};
 use consensus_base::shared::Shared;
 use consensus_base::time::Timestamp;
-use consensus_core::admission::Admission;
 use consensus_core::custody::{CustodyRecord, Durability};
 use consensus_core::negotiation::{
     Attempt, Decision, EndedRun, EventKind, LeaseRecord, Record, TaskEvent, TaskRecord, TaskState,
@@ -348,7 +347,7 @@ impl TaskReadModel {
                 Record::LeaseSettled(attempt) => {
                     inner.deciders.remove(&attempt);
                 }
-                Record::Decision(_) | Record::Stay(_) | Record::AllowedCustodians(..) => {}
+                Record::Decision(_) | Record::Stay(_) | Record::AllowedCustodians(..) | Record::KeptServers(..) => {}
             }
         }
     }

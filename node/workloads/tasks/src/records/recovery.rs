@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const COPIES: Endpoint<Request, Page> =
-    Endpoint::new("restore.task_copies").bytes_max(1 << 10, 4 << 20).timeout(Duration::from_secs(20));
+    Endpoint::new("restore.task_copies").bytes_max(1 << 10, 2 << 20).timeout(Duration::from_secs(20));
 pub(super) const STAGED: Table<(TaskId, MemberId), TaskCopy> =
     Table::versioned::<2>(tables::RECOVERED_TASKS).under(b"copy/");
 const AWAITED: Table<(), BTreeSet<MemberId>> = Table::versioned::<1>(tables::RECOVERED_TASKS).under(b"awaited");

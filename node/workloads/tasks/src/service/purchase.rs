@@ -3,7 +3,7 @@
 use super::admit::{Candidate, Purpose};
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
-use consensus_core::negotiation::{Attempt, ChipNeed, Need, SpotHistory, TaskPrice, TaskState, read_document};
+use consensus_core::negotiation::{Attempt, ChipNeed, Need, TaskPrice, TaskState, read_document};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;

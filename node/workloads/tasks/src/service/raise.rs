@@ -3,7 +3,7 @@
 use super::deferred::driver::stored_document;
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
-use consensus_core::admission::{Admission, Quote};
+use consensus_core::admission::Quote;
 use consensus_core::negotiation::ceiling::{Ceiling, CeilingChange};
 use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;

@@ -5,7 +5,7 @@ use super::outputs::{file_view, missing, outputs_view};
 use crate::negotiation::TaskEntry;
 use crate::negotiation::copies::inputs_to_copy;
 use adapter_files::log::is_stream;
-use consensus_core::negotiation::{Actor, BUDGET_PRINCIPAL, EndedRun, EventKind, TaskEvent, TaskState, read_document};
+use consensus_core::negotiation::{Actor, EndedRun, EventKind, TaskEvent, TaskState, read_document};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobOptions;

@@ -2,7 +2,7 @@
 
 use super::TaskService;
 use crate::negotiation::TaskEntry;
-use consensus_core::negotiation::{TaskEvent, TaskState};
+use consensus_core::negotiation::TaskState;
 use node_api::tasks::ReasonView;
 
 impl TaskService {

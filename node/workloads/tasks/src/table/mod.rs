@@ -227,7 +227,7 @@ impl TaskService {
     pub fn task_group(&self, id: TaskId) -> Option<TaskGroup> {
         match self.element_view(id) {
             Some(element) => element.array.parse().ok().map(TaskGroup::Array),
-            None => group_of(self.read_model().admission(&self.read_model().task(id).ok()??).kind),
+            None => group_of(self.read_model().task(id).ok()??.record.admission.kind.clone()),
         }
     }
 

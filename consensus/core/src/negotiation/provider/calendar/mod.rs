@@ -203,7 +203,8 @@ impl Provider {
         &mut self,
         wanted: FitRequest<'_>,
         guest: Guest,
-        targets: &[Target], terms: &QueueTerms,
+        targets: &[Target],
+        terms: &QueueTerms,
         rng: &mut ChaCha8Rng,
     ) {
         let FitRequest { from, task, claim, .. } = wanted;
@@ -214,14 +215,13 @@ impl Provider {
             return self.unlist(from, task);
         }
         let until = now.plus_ms(terms.listed_ms.min(LISTED_MS_MAX));
-let reserves = terms.reserves;
+        let reserves = terms.reserves;
         let calendar = &mut self.calendar;
         match calendar.listed.get_mut(&task).filter(|listed| listed.claim.origin == from) {
             Some(listed) => {
-                let is_same =  listed.ways == ways && listed.reserves == reserves;
+                let is_same = listed.ways == ways && listed.reserves == reserves;
                 let since = listed.since;
-                *listed =
-                    Listed { claim, guest, ways, since,  until, reserves, missed_calls: 0 };
+                *listed = Listed { claim, guest, ways, since, until, reserves, missed_calls: 0 };
                 if is_same && now.since_ms(calendar.next_review) < REVIEW_EVERY_MS {
                     return;
                 }
@@ -233,8 +233,7 @@ let reserves = terms.reserves;
                 {
                     return;
                 }
-                let listed =
-                    Listed { claim, guest, ways, since: now,  until, reserves, missed_calls: 0 };
+                let listed = Listed { claim, guest, ways, since: now, until, reserves, missed_calls: 0 };
                 calendar.listed.insert(task, listed);
                 calendar.loads.insert((from, claim.project), claim.load);
             }

@@ -43,7 +43,7 @@ impl Provider {
         let mut reclaimable = BTreeMap::new();
         for (_, task) in self.queue(now.mono) {
             let Some(listed) = self.calendar.listed.get(&task) else { continue };
-            let (claim, reserves) = (Claim { now, ..listed.claim },  listed.reserves);
+            let (claim, reserves) = (Claim { now, ..listed.claim }, listed.reserves);
             let ways: Vec<Way> = listed.ways.iter().copied().filter(|way| self.is_open(&claim, way)).collect();
             let reservations = &mut self.calendar.reservations;
             let firm = reservations.iter().position(|it| it.holder.task == task).map(|at| reservations.remove(at));

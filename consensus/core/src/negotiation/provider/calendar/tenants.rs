@@ -1,7 +1,7 @@
 //! When the present allocations end, at the latest and most likely, and when servers therefore become free.
 
 use super::{Place, Way};
-use crate::admission::{ReplicaGroup, RunProfile};
+use crate::admission::ReplicaGroup;
 use crate::negotiation::amount::share_of;
 use crate::negotiation::capacity::{ChipSet, Seat, Slot};
 use crate::negotiation::cost::RunTime;

@@ -4,9 +4,7 @@ use super::*;
 use crate::negotiation::outgoing::FrameSigner;
 use consensus_base::codec;
 use consensus_base::envelope::{Envelope, StatementKind};
-use consensus_core::negotiation::{
-    Ask, AskMode, Attempt, ChipNeed, FileRef, Limits, Message, Target, open_frame, seal_frames,
-};
+use consensus_core::negotiation::{Ask, AskMode, Attempt, FileRef, Limits, Message, Target, open_frame, seal_frames};
 use cpi::ids::{ContentDigest, Epoch, Fence};
 use cpi::reason::Reason;
 use node_artifacts::Transfer;
@@ -21,7 +19,7 @@ async fn a_frame_signed_with_an_unknown_key_is_dropped() {
         reason: ReasonCode::Busy.into(),
         retry_after_ms: 1,
         status: Vec::new(),
-        counter: None,
+        counter: None, cause: Default::default()
     }));
     let sent_by = |signer: MemberId| {
         let seal = FrameSigner::new(Arc::new(key(signer)), FEDERATION, 1);
@@ -101,7 +99,7 @@ fn asks_are_shed_while_messages_about_existing_work_are_accepted() {
         ttl_ms: 1_000,
         round: 1,
         document: None,
-        custodians: Vec::new(),
+        custodians: Vec::new(), details: Default::default()
     };
     let release = Message::Release(Attempt { task, fence });
     let mut messages = vec![Message::Ask(Box::new(ask)); inbox::ASKS_MAX + 1];

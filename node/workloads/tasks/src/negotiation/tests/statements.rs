@@ -2,7 +2,7 @@
 
 use super::*;
 use consensus_base::time::Timestamp;
-use consensus_core::negotiation::{Attempt, Message, PlanRequest, TaskState};
+use consensus_core::negotiation::{Attempt, Message, PlanRequest};
 use cpi::ids::PlanId;
 
 #[tokio::test]
