@@ -153,7 +153,9 @@ impl Shapes {
                 deadline_ms,
                 retry: spec.retry.clone(),
                 plan: None,
-                scores: Scores::NotAsked, admission: None, proof: None
+                scores: Scores::NotAsked,
+                admission: None,
+                proof: None,
             }
         });
         let mut submission = Submission { task: task_id(number), ..template.clone() };

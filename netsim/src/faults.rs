@@ -160,7 +160,8 @@ impl World {
                 ttl_ms: 1_000,
                 round: 1,
                 document: None,
-                custodians: Vec::new(), details: Default::default()
+                custodians: Vec::new(),
+                details: Default::default(),
             };
             let to = self.nodes[other].member;
             self.transmit(index, to, Message::Ask(Box::new(ask)));

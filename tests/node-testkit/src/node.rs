@@ -1,11 +1,11 @@
 //! One incarnation of a region's node, without its features.
 
-use consensus_core::admission::Evidence;
 use crate::backend::{Backend, FlatTariff, POOL, PRICE_HOUR_MICRO, pool};
 use crate::disk::Disk;
 use crate::network::{HOME, HOST, Network, key_of};
 use consensus_base::envelope::Federation;
 use consensus_billing::Identity;
+use consensus_core::admission::Evidence;
 use consensus_core::custody::{Binding, CustodyRecord};
 use consensus_core::negotiation::{Input, Need, NegotiationConfig, Negotiator, Record, Target, TaskRecord, TaskState};
 use consensus_store::{RecordBatch, Records};
@@ -124,12 +124,28 @@ impl Node {
     /// Stores a task of [`HOME`] whose [`RUN`] is bound to [`HOST`], as placement does. Returns its records.
     pub fn store_task(&self, document: &TaskDocument, state: TaskState) -> Vec<Record> {
         let principal = Owner { user: "ada", project: PROJECT }.to_string();
-let text = serde_json::to_vec(document).unwrap();
-let need = Need::of(document, &Dictionary::first());
-let evidence = Evidence { principal: &principal, idempotency_key: None, document: &text, need: &need, is_pinned: false, profile: None };
-let admission = evidence.admission();
+        let text = serde_json::to_vec(document).unwrap();
+        let need = Need::of(document, &Dictionary::first());
+        let evidence = Evidence {
+            principal: &principal,
+            idempotency_key: None,
+            document: &text,
+            need: &need,
+            is_pinned: false,
+            profile: None,
+        };
+        let admission = evidence.admission();
 
-let task = TaskRecord { task: RUN.task, principal, idempotency_key: None, document: text.into(), need, submitted: now(), admission, proof: None };
+        let task = TaskRecord {
+            task: RUN.task,
+            principal,
+            idempotency_key: None,
+            document: text.into(),
+            need,
+            submitted: now(),
+            admission,
+            proof: None,
+        };
         let binding = Binding {
             fence: RUN.fence,
             provider: HOST,

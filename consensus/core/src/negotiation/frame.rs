@@ -305,7 +305,8 @@ mod tests {
             reason: ReasonCode::Busy.into(),
             retry_after_ms: 1,
             status: Vec::new(),
-            counter: None, cause: Default::default()
+            counter: None,
+            cause: Default::default(),
         };
         let known = [Message::Release(attempt(1)), Message::Decline(Box::new(decline))];
         // An ask with an unknown kind of variant, and an unknown message type.

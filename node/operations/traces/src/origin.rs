@@ -175,6 +175,7 @@ mod tests {
                 member: Some(member),
                 target: None,
                 detail: "private".to_owned(),
+                facts: Default::default(),
             })
             .collect();
         let trace = TaskTrace::of(task);

@@ -40,7 +40,16 @@ fn task_record(task: TaskId, residency: &[&str]) -> TaskRecord {
         on_partition: OnPartition::Stop,
     };
     let document = Bytes::from_static(b"{}");
-    TaskRecord { task, principal: "p".into(), idempotency_key: None, document, need, submitted: Timestamp(0), admission: Default::default(), proof: None }
+    TaskRecord {
+        task,
+        principal: "p".into(),
+        idempotency_key: None,
+        document,
+        need,
+        submitted: Timestamp(0),
+        admission: Default::default(),
+        proof: None,
+    }
 }
 
 fn binding(fence: Fence, provider: u64) -> Binding {

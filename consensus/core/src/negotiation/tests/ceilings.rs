@@ -76,7 +76,8 @@ fn a_raise_clears_the_warning_that_a_task_shows() {
         fence: None,
         member: None,
         target: None,
-        detail: String::new(), facts: Default::default()
+        detail: String::new(),
+        facts: Default::default(),
     };
     assert!(raised.shows(Some(Reason::from(ReasonCode::BudgetExceeded))).is_none());
     assert!(raised.shows(Some(Reason::from(ReasonCode::NoCapacityNow))).is_some());

@@ -67,7 +67,8 @@ fn origin_only_raises_its_limit_for_at_most_three_rounds() {
             reason: ReasonCode::BudgetExceeded.into(),
             retry_after_ms: 0,
             status: Vec::new(),
-            counter: Some(Counter::Dearer { price_hour_micro: price }), cause: Default::default()
+            counter: Some(Counter::Dearer { price_hour_micro: price }),
+            cause: Default::default(),
         };
         net.feed(0, Input::Message { from: MemberId(2), message: Message::Decline(Box::new(decline)) });
     }

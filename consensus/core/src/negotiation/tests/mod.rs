@@ -98,6 +98,8 @@ fn submission(n: u64, spec: &TaskSpec) -> Submission {
         deadline_ms: spec.deadline.map(|d| d.ms),
         retry: spec.retry.clone(),
         plan: None,
-        scores: Scores::NotAsked, admission: None, proof: None
+        scores: Scores::NotAsked,
+        admission: None,
+        proof: None,
     }
 }

@@ -63,7 +63,14 @@ fn results_are_awaited_for_as_long_as_the_run_took() {
         let model = FileRef { path: "model".to_owned(), digest: cpi::ids::ContentDigest::of(b"m"), size_bytes: 1 };
         let outcome =
             RunOutcome { exit_code: Some(0), wall_ms: 120 * 60_000, outputs: vec![model], ..RunOutcome::default() };
-        let ended = message::Ended { task: run.task, fence: run.fence, origin: net.nodes[0].member, outcome, cause: Default::default(), kept_servers: None };
+        let ended = message::Ended {
+            task: run.task,
+            fence: run.fence,
+            origin: net.nodes[0].member,
+            outcome,
+            cause: Default::default(),
+            kept_servers: None,
+        };
         net.fetch_result = Err(ReasonCode::PeerUnreachable.into());
         net.mail.push((provider, 0, Message::Ended(Box::new(ended))));
         net.settle();

@@ -102,7 +102,8 @@ fn renewal_needs_no_sync_and_counts_from_its_request() {
         ttl_ms: 1_000,
         round: 1,
         document: Some(other.document),
-        custodians: Vec::new(), details: Default::default()
+        custodians: Vec::new(),
+        details: Default::default(),
     };
     machine.handle(now, Input::Message { from, message: Message::Ask(Box::new(ask)) });
     machine.handle(now, Input::Message { from, message });
@@ -143,7 +144,14 @@ fn a_result_that_is_lost_after_the_deadline_brings_no_further_run() {
     let origin = net.nodes[0].machine.as_mut().unwrap();
     let log = FileRef { path: "stdout".to_owned(), digest: ContentDigest([7; 32]), size_bytes: 1 };
     let outcome = RunOutcome { exit_code: Some(0), logs: vec![log], ..RunOutcome::default() };
-    let ended = Ended { task: attempt.task, fence: attempt.fence, origin: MemberId(1), outcome, cause: Default::default(), kept_servers: None };
+    let ended = Ended {
+        task: attempt.task,
+        fence: attempt.fence,
+        origin: MemberId(1),
+        outcome,
+        cause: Default::default(),
+        kept_servers: None,
+    };
     let at = |ms| Now { mono: Monotonic(ms), wall: Timestamp(ms) };
     origin.handle(at(19_000), Input::Message { from: MemberId(2), message: Message::Ended(Box::new(ended)) });
     // Fetching outlasts the deadline, and then the provider has lost the results.
@@ -288,7 +296,13 @@ fn late_reply_from_a_previous_holder_is_ignored() {
     let (origin, adopter) = (MemberId(1), MemberId(3));
     let adopt = |counter, member| {
         let custodians = vec![origin, MemberId(2), adopter];
-        Message::Adopt(Adopt { attempt, epoch: Epoch { counter, member }, custodians, stop: false, cancelled_ms_ago: 0 })
+        Message::Adopt(Adopt {
+            attempt,
+            epoch: Epoch { counter, member },
+            custodians,
+            stop: false,
+            cancelled_ms_ago: 0,
+        })
     };
     provider.handle(now, Input::Message { from: origin, message: adopt(1, origin) });
     provider.handle(now, Input::Message { from: adopter, message: adopt(2, adopter) });
@@ -331,7 +345,14 @@ fn full_disk_at_the_origin_does_not_lose_a_finished_run_even_if_it_is_cancelled(
     let origin = net.nodes[0].machine.as_mut().unwrap();
     let log = FileRef { path: "stdout".to_owned(), digest: ContentDigest([7; 32]), size_bytes: 1 };
     let outcome = RunOutcome { exit_code: Some(0), logs: vec![log], ..RunOutcome::default() };
-    let ended = Ended { task: attempt.task, fence: attempt.fence, origin: MemberId(1), outcome, cause: Default::default(), kept_servers: None };
+    let ended = Ended {
+        task: attempt.task,
+        fence: attempt.fence,
+        origin: MemberId(1),
+        outcome,
+        cause: Default::default(),
+        kept_servers: None,
+    };
     let at = |ms| Now { mono: Monotonic(ms), wall: Timestamp(ms) };
     origin.handle(at(1_000), Input::Message { from: MemberId(2), message: Message::Ended(Box::new(ended)) });
     origin.handle(at(2_000), Input::Cancel { task: attempt.task, principal: "ann".to_owned() });

@@ -34,7 +34,8 @@ fn provider_counter_offers_another_variant() {
         ttl_ms: 1_000,
         round: 1,
         document: None,
-        custodians: Vec::new(), details: Default::default()
+        custodians: Vec::new(),
+        details: Default::default(),
     };
     net.feed(1, Input::Message { from: MemberId(1), message: Message::Ask(Box::new(ask)) });
     let decline = net.mail.iter().find_map(|(.., m)| match m {
@@ -104,7 +105,8 @@ fn provider_refuses_a_document_that_exceeds_its_need() {
                 ttl_ms: 1_000,
                 round: 1,
                 document: (!hold).then(|| document.clone()),
-                custodians: Vec::new(), details: Default::default()
+                custodians: Vec::new(),
+                details: Default::default(),
             };
             net.feed(1, Input::Message { from: MemberId(1), message: Message::Ask(Box::new(ask)) });
             if let Some((.., Message::Offer(offer))) = net.mail.pop() {
@@ -117,7 +119,9 @@ fn provider_refuses_a_document_that_exceeds_its_need() {
                     need: judged.need,
                     limits: Limits::default(),
                     document,
-                    custodians: Vec::new(), min_release: Default::default(), profile: Default::default()
+                    custodians: Vec::new(),
+                    min_release: Default::default(),
+                    profile: Default::default(),
                 };
                 net.feed(1, Input::Message { from: MemberId(1), message: Message::Award(Box::new(award)) });
             }

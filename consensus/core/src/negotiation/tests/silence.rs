@@ -97,7 +97,8 @@ fn start_estimate_received_after_binding_is_ignored() {
         reason: cpi::reason::ReasonCode::NoCapacityNow.into(),
         retry_after_ms: 1_000,
         status: Vec::new(),
-        counter: Some(counter::Counter::Later { position: 1, low_ms: 60_000, high_ms: 90_000 }), cause: Default::default()
+        counter: Some(counter::Counter::Later { position: 1, low_ms: 60_000, high_ms: 90_000 }),
+        cause: Default::default(),
     };
     net.mail.push((CHEAP, 0, Message::Decline(Box::new(decline))));
     net.settle();

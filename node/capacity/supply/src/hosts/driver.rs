@@ -90,7 +90,8 @@ impl Driver {
                     // A replica's origin stops it once it is replaced. If that takes too long, its machine does.
                     let fault = host.cause_for(key_of(lease), Severity::Lost)?;
                     let is_spared = fault.state == HostState::ShuttingDown && machine.offline_for.is_none();
-                    (!is_spared || !matches!(lease.facts.profile.kind, RunKind::Replica { .. })).then(|| reason_of(fault))
+                    (!is_spared || !matches!(lease.facts.profile.kind, RunKind::Replica { .. }))
+                        .then(|| reason_of(fault))
                 });
                 if let Some(reason) = cause {
                     hosts.displace(lease, reason).await?;

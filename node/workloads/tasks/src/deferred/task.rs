@@ -304,7 +304,20 @@ impl DeferredTask {
         if self.row.events.len() >= EVENTS_MAX {
             self.row.events.remove(1);
         }
-        let event = TaskEvent { task, seq, at, actor, kind, state, reason, fence: None, member, target: None, detail, facts: Default::default() };
+        let event = TaskEvent {
+            task,
+            seq,
+            at,
+            actor,
+            kind,
+            state,
+            reason,
+            fence: None,
+            member,
+            target: None,
+            detail,
+            facts: Default::default(),
+        };
         self.row.events.push(event);
     }
 }

@@ -236,6 +236,8 @@ fn submission(n: u64) -> Submission {
         retry: spec.retry,
         plan: None,
         scores: Scores::NotAsked,
+        admission: None,
+        proof: None,
     }
 }
 

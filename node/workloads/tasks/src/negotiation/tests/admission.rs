@@ -11,7 +11,7 @@ async fn tasks_free_their_slots_when_they_are_placed_wait_or_are_refused() {
     let (_hub, one, two) = pair(dir.path(), false).await;
     let submit = async |n| {
         let slot = one.handle.admission().admit("default").await.unwrap();
-        one.handle.submit_admitted(submission(n), Some(slot), Default::default(), BatchSize::ONE).await
+        one.handle.submit_admitted(submission(n), Some(slot), BatchSize::ONE).await
     };
     for n in 0..TASKS {
         submit(n).await.unwrap();
@@ -35,7 +35,7 @@ async fn an_accepted_task_keeps_its_slot_until_a_custodian_has_the_binding() {
     }
     introduce(&origin, &mut provider).await;
     let slot = origin.handle.admission().admit("default").await.unwrap();
-    origin.handle.submit_admitted(submission(1), Some(slot), Default::default(), BatchSize::ONE).await.unwrap();
+    origin.handle.submit_admitted(submission(1), Some(slot), BatchSize::ONE).await.unwrap();
     until(&origin, submission(1).task, |task| task.custody.binding.is_some()).await;
     assert_eq!(origin.handle.admission().in_use(), 1);
     let _custodian = start(3, 0);

@@ -139,7 +139,16 @@ async fn a_restarted_custodian_fetches_and_confirms_the_inputs_of_an_open_task()
         let inputs = [serde_json::json!({ "path": "in", "digest": ContentDigest([input; 32]), "size_bytes": 1 })];
         let document = serde_json::json!({ "name": "a", "command": ["true"], "inputs": inputs }).to_string().into();
         let (task, submitted) = (custody.task, Timestamp(1));
-        let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted };
+        let record = TaskRecord {
+            task,
+            principal,
+            idempotency_key: None,
+            document,
+            need,
+            submitted,
+            admission: Default::default(),
+            proof: None,
+        };
         let node =
             Node::start(CUSTODIAN, &[Record::Kept(record.into()), Record::Custody(custody.into())], &[ORIGIN, THIRD]);
         assert_eq!(node.stored_an_hour_later().await, stored);

@@ -19,7 +19,8 @@ async fn a_frame_signed_with_an_unknown_key_is_dropped() {
         reason: ReasonCode::Busy.into(),
         retry_after_ms: 1,
         status: Vec::new(),
-        counter: None, cause: Default::default()
+        counter: None,
+        cause: Default::default(),
     }));
     let sent_by = |signer: MemberId| {
         let seal = FrameSigner::new(Arc::new(key(signer)), FEDERATION, 1);
@@ -99,7 +100,8 @@ fn asks_are_shed_while_messages_about_existing_work_are_accepted() {
         ttl_ms: 1_000,
         round: 1,
         document: None,
-        custodians: Vec::new(), details: Default::default()
+        custodians: Vec::new(),
+        details: Default::default(),
     };
     let release = Message::Release(Attempt { task, fence });
     let mut messages = vec![Message::Ask(Box::new(ask)); inbox::ASKS_MAX + 1];

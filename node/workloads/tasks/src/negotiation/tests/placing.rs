@@ -24,7 +24,7 @@ async fn the_trace_of_a_submission_reaches_the_run_in_the_other_region() {
 async fn a_digest_reports_the_backend_queue_length() {
     let dir = tempfile::tempdir().unwrap();
     let (_hub, one, mut two) = pair(dir.path(), false).await;
-    let queued = |digest: &Option<Digest>| digest.as_ref().map(|digest| digest.pools[0].queue);
+    let queued = |digest: &Option<Digest>| digest.as_ref().map(|digest| digest.pools[0].waiting);
     one.handle.submit(submission(NEVER_STARTS)).await.unwrap();
     two.digests.wait_for(|digest| queued(digest) == Some(1)).await.unwrap();
     // the next one starts, and does not count once it runs
@@ -165,7 +165,7 @@ async fn a_refused_element_and_an_incomplete_batch_hold_up_no_other() {
     origin.handle.submit(submission(1)).await.unwrap();
 
     let size = BatchSize::for_concurrency(16);
-    let submit = |number| origin.handle.submit_admitted(submission(number), None, Default::default(), size);
+    let submit = |number| origin.handle.submit_admitted(submission(number), None, size);
     let (existing, second, third) = tokio::join!(submit(1), submit(2), submit(3));
     assert!(matches!(existing, Err(SubmitError::Refused(_))), "{existing:?}");
     second.unwrap();

@@ -33,6 +33,7 @@ fn an_adopter_may_fetch_results_even_after_a_restart() {
         document: document.clone(),
         phase: LeasePhase::Started,
         outcome: None,
+        facts: Default::default(),
     };
     read_model.show(vec![Record::Lease(Arc::new(lease(MemberId(1))))]);
     assert!(!read_model.decides(MemberId(4), attempt));
@@ -71,7 +72,20 @@ fn events_recorded_by_a_partitioned_origin_are_discarded() {
         let (actor, detail) = (Actor::Origin(MemberId(1)), String::new());
         let at = Timestamp(u64::from(seq));
         let (reason, fence, member, target) = (None, None, None, None);
-        Record::Event(Box::new(TaskEvent { task, seq, at, actor, kind, state, reason, fence, member, target, detail }))
+        Record::Event(Box::new(TaskEvent {
+            task,
+            seq,
+            at,
+            actor,
+            kind,
+            state,
+            reason,
+            fence,
+            member,
+            target,
+            detail,
+            facts: Default::default(),
+        }))
     };
     let custody = |revision, events, state| {
         let record = CustodyRecord::submitted(task, vec![MemberId(1), MemberId(2), MemberId(3)], MemberId(1));
@@ -84,7 +98,16 @@ fn events_recorded_by_a_partitioned_origin_are_discarded() {
         read_model.records().records().write_blocking(batch).unwrap();
         read_model.show(records);
     };
-    let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: Timestamp(1) };
+    let record = TaskRecord {
+        task,
+        principal,
+        idempotency_key: None,
+        document,
+        need,
+        submitted: Timestamp(1),
+        admission: Default::default(),
+        proof: None,
+    };
     write(vec![
         Record::Task(Arc::new(record)),
         event(1, EventKind::Submitted, TaskState::Pending),
@@ -172,7 +195,16 @@ fn ended_runs_survive_a_restart_and_are_removed_with_the_task() {
         closed: true,
         ..CustodyRecord::submitted(task, vec![MemberId(1)], MemberId(1))
     };
-    let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: at };
+    let record = TaskRecord {
+        task,
+        principal,
+        idempotency_key: None,
+        document,
+        need,
+        submitted: at,
+        admission: Default::default(),
+        proof: None,
+    };
     let written = vec![
         Record::Task(Arc::new(record)),
         failed(1),
@@ -259,7 +291,16 @@ fn copies_of_other_origins_have_a_limit_of_their_own() {
     // The two oldest tasks are this origin's.
     for n in 1..=7 {
         let Submission { task, need, document, principal, .. } = submission(n);
-        let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: Timestamp(0) };
+        let record = TaskRecord {
+            task,
+            principal,
+            idempotency_key: None,
+            document,
+            need,
+            submitted: Timestamp(0),
+            admission: Default::default(),
+            proof: None,
+        };
         let custody = CustodyRecord::submitted(task, vec![MemberId(1), MemberId(2)], MemberId(1));
         let custody = CustodyRecord { closed: true, state: TaskState::Succeeded, ..custody };
         let first = if n <= 2 { Record::Task } else { Record::Kept };
@@ -312,7 +353,16 @@ fn an_element_with_outputs_is_kept_until_the_results_of_its_array_expire() {
     };
     let custody = CustodyRecord::submitted(task, vec![MemberId(1)], MemberId(1));
     let custody = CustodyRecord { closed: true, state: TaskState::Succeeded, end: Some(end.into()), ..custody };
-    let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: at };
+    let record = TaskRecord {
+        task,
+        principal,
+        idempotency_key: None,
+        document,
+        need,
+        submitted: at,
+        admission: Default::default(),
+        proof: None,
+    };
     read_model.show(vec![Record::Task(Arc::new(record)), Record::Custody(Arc::new(custody))]);
     let store = node_artifacts::ArtifactStore::open(dir.path().join("a"), &dir.path().join("a.key"), 0).unwrap();
     let retention = TaskRetention { results_ms: 1_000, tasks_ms: 2_000, tasks_max: 10, keys_ms: 0 };
@@ -342,7 +392,16 @@ fn a_search_finds_the_same_after_a_restart_and_after_an_earlier_release_ran() {
     for number in [2, 4, 6, 8] {
         let Submission { document, need, .. } = submission(1);
         let (task, principal) = (TaskId([number; 16]), format!("user{number}"));
-        let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: Timestamp(1) };
+        let record = TaskRecord {
+            task,
+            principal,
+            idempotency_key: None,
+            document,
+            need,
+            submitted: Timestamp(1),
+            admission: Default::default(),
+            proof: None,
+        };
         write(Record::Task(Arc::new(record)));
         let state = if number == 6 { TaskState::Running } else { TaskState::Failed };
         let custody = CustodyRecord::submitted(task, vec![MemberId(1)], MemberId(1));
@@ -387,7 +446,16 @@ fn an_ended_task_is_removed_row_by_row() {
     let dir = tempfile::tempdir().unwrap();
     let tasks = TaskRecords::new(Records::open(dir.path()).unwrap());
     let (Submission { task, document, need, principal, .. }, at) = (submission(1), Timestamp(1));
-    let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: at };
+    let record = TaskRecord {
+        task,
+        principal,
+        idempotency_key: None,
+        document,
+        need,
+        submitted: at,
+        admission: Default::default(),
+        proof: None,
+    };
     let custody = CustodyRecord::submitted(task, vec![MemberId(1)], MemberId(1));
     let removal = || {
         let mut batch = RecordBatch::default();
@@ -398,7 +466,20 @@ fn an_ended_task_is_removed_row_by_row() {
     for (task, seq) in [(task, 1), (task, 2), (task, 3), (other, 1)] {
         let (actor, kind, state) = (Actor::Origin(MemberId(1)), EventKind::Submitted, TaskState::Pending);
         let (reason, fence, member, target, detail) = (None, None, None, None, String::new());
-        let event = TaskEvent { task, seq, at, actor, kind, state, reason, fence, member, target, detail };
+        let event = TaskEvent {
+            task,
+            seq,
+            at,
+            actor,
+            kind,
+            state,
+            reason,
+            fence,
+            member,
+            target,
+            detail,
+            facts: Default::default(),
+        };
         TaskRecords::put(&mut batch, &Record::Event(Box::new(event)));
     }
     tasks.records().write_blocking(batch).unwrap();
