@@ -154,6 +154,8 @@ impl Shapes {
                 retry: spec.retry.clone(),
                 plan: None,
                 scores: Scores::NotAsked,
+                admission: None,
+                proof: None,
             }
         });
         let mut submission = Submission { task: task_id(number), ..template.clone() };

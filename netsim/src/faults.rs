@@ -161,6 +161,7 @@ impl World {
                 round: 1,
                 document: None,
                 custodians: Vec::new(),
+                details: Default::default(),
             };
             let to = self.nodes[other].member;
             self.transmit(index, to, Message::Ask(Box::new(ask)));

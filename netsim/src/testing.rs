@@ -99,6 +99,8 @@ pub fn submission(n: u64, spec: &TaskSpec) -> Submission {
         retry: spec.retry.clone(),
         plan: None,
         scores: Scores::NotAsked,
+        admission: None,
+        proof: None,
     }
 }
 

@@ -13,6 +13,7 @@ use crate::negotiation::amount::price_in_words;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::decision::{Answer, Ranked};
 use crate::negotiation::event::{Actor, EventKind, TaskState};
+use crate::negotiation::features::AskDetails;
 use crate::negotiation::features::ask_message;
 use crate::negotiation::message::{Ask, AskMode, Limits};
 use crate::negotiation::outbox::Outbox;
@@ -184,8 +185,6 @@ impl Origin {
         };
         let silent = round.asked.values().any(|a| a.status == AskStatus::Silent);
         let may_commit = self.config.commit_if
-            // An earlier release would find no new feature in such a document, accept it, and fail the task.
-            && !features.contains(JobFeatures::HUB_DATASETS)
             && !compare.contains(&favourite)
             && (first || !silent)
             && self.is_clear(round, favourite);
@@ -256,6 +255,7 @@ impl Origin {
                 round: 1,
                 document: Some(task.document.clone()),
                 custodians: task.custody.custodians.clone(),
+                details: AskDetails::default(),
             };
             let taken = candidate.targets.first().map(|t| (t.clone(), candidate.quantity));
             if let (Some(region), Some((target, quantity))) = (self.directory.get_mut(member), &taken) {
@@ -264,7 +264,7 @@ impl Origin {
             let status = AskStatus::Waiting;
             round.asked.insert(member, Asked { at: now.mono, mode, status, taken, round: 1, limit });
             self.stats.asks += 1;
-            terms.send(member, ask_message(ask, &profile), out);
+            out.send(member, ask_message(ask, &profile, task.admission.min_release, Some(terms)));
         }
         task.counts_at(members.first().copied(), &mut self.directory);
         let detail = if mode == AskMode::CommitIf {

@@ -11,12 +11,12 @@ use super::starts::add_carbon_price;
 use super::task::Phase;
 use super::{Due, Origin};
 use crate::admission::{Guest, RunKind, RunProfile, TaskNeeds};
-use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::Action;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::decision::{Answer, Clause, Ranked, Refused};
 use crate::negotiation::document::read_document;
-use crate::negotiation::features::{ask_message, award_message};
+use crate::negotiation::features::AskDetails;
+use crate::negotiation::features::ask_message;
 use crate::negotiation::input::{PlanRequest, Submission};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
 use crate::negotiation::outbox::Outbox;
@@ -27,7 +27,6 @@ use crate::negotiation::ranking::rank::rank_with;
 use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::ranking::score::{offered, weighted, weights_for};
 use crate::negotiation::region::Region;
-use crate::negotiation::rows::Output;
 use consensus_base::time::Now;
 use cpi::ids::{Epoch, Fence, MemberId, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -108,15 +107,13 @@ impl Origin {
                 // Sent first, so that the reply arrives before the offer whose score it affects.
                 out.send(candidate.member, seek(Attempt { task: TaskId(id.0), fence }, &request.wishes));
             }
-            let mut ask = ask(&request, &profile, candidate, fence, AskMode::Quote);
-            if booking.is_some() {
-                let stop_ms = needs.stop_ms;
-                ask.extensions.set(
-                    tags::QUEUE_TERMS,
-                    &QueueTerms { project: u32::MAX, booking, stop_ms, ..QueueTerms::default() },
-                );
-            }
-            out.send(candidate.member, ask);
+            let queue = booking.map(|_| QueueTerms {
+                project: u32::MAX,
+                booking,
+                stop_ms: needs.stop_ms,
+                ..QueueTerms::default()
+            });
+            out.send(candidate.member, ask(&request, &profile, candidate, fence, AskMode::Quote, queue));
             waiting.insert(candidate.member, now.mono);
             let region = self.directory.get(candidate.member);
             timeout_ms = timeout_ms.max(region.map_or(0, |r| r.answers.timeout_ms(r.rtt_ms)));
@@ -256,7 +253,7 @@ impl Origin {
         let candidate = best.and_then(|m| plan.candidates.iter().find(|c| c.member == m));
         match candidate {
             Some(candidate) if plan.request.hold => {
-                let ask = ask(&plan.request, &plan.profile, candidate, fence, AskMode::Hold { ttl_ms });
+                let ask = ask(&plan.request, &plan.profile, candidate, fence, AskMode::Hold { ttl_ms }, None);
                 out.send(candidate.member, ask);
                 plan.holding = Some(candidate.member);
                 plan.fence = fence;
@@ -289,12 +286,12 @@ impl Origin {
             document: plan.request.document.clone(),
             offers: plan.offers.clone(),
             refusals: plan.refusals.clone(),
+            causes: plan.causes.clone(),
             unasked: plan.unasked,
             choice,
             took_ms: now.mono.since_ms(plan.started),
         };
-        let extensions = Extensions::of(tags::DECLINE_CAUSES, &plan.causes);
-        out.push(Output { extensions, ..Action::Planned(Box::new(result)).into() });
+        out.push(Action::Planned(Box::new(result)));
         if plan.ready.is_some() {
             self.timers.arm(Due::Plan(id), now.mono.plus_ms(PLAN_RETENTION_MS));
         } else {
@@ -353,6 +350,8 @@ impl Origin {
             limits: Limits { price_hour_micro_max: Some(offer.price_hour_micro), start_in_ms_max: None },
             document: task.document.clone(),
             custodians: task.custody.custodians.clone(),
+            profile: task.profile(),
+            min_release: task.admission.min_release,
         };
         let mode = AskMode::Hold { ttl_ms: offer.hold_ms };
         let size = offer.quantity;
@@ -365,7 +364,7 @@ impl Origin {
         round.asked.insert(member, asked);
         task.phase = Phase::Placing(Box::new(round));
         task.counts_at(Some(member), &mut self.directory);
-        let award = award_message(award, &task.profile());
+        let award = Message::Award(Box::new(award));
         self.placing += 1;
         self.charge(id, Some(size));
         out.send(member, award);
@@ -380,7 +379,8 @@ fn ask(
     candidate: &Ranked,
     fence: Fence,
     mode: AskMode,
-) -> Extended<Message> {
+    queue: Option<QueueTerms>,
+) -> Message {
     let ask = Ask {
         task: TaskId(request.plan.0),
         fence,
@@ -392,6 +392,7 @@ fn ask(
         round: 1,
         document: Some(request.document.clone()),
         custodians: Vec::new(),
+        details: AskDetails::default(),
     };
-    ask_message(ask, profile)
+    ask_message(ask, profile, request.wishes.min_release, queue)
 }

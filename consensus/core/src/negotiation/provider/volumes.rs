@@ -1,7 +1,6 @@
 //! The provider's part in lasting volumes: their admission and price, and the runs that use one.
 
 use super::Provider;
-use crate::admission::RunProfile;
 use crate::negotiation::document::read_document;
 use crate::negotiation::message::AskMode;
 use crate::negotiation::need::Need;
@@ -91,8 +90,7 @@ impl Provider {
             let document = &lease.record.document;
             let has_volume = |task: TaskDocument| sites_of(&task).any(|site| site.id == volume);
 
-            RunProfile::of_run(document, &lease.extensions).needs.has_fixed_site
-                && read_document(document).is_ok_and(has_volume)
+            lease.record.facts.profile.needs.has_fixed_site && read_document(document).is_ok_and(has_volume)
         })?;
         Some(attempt.task)
     }

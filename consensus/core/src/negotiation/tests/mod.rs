@@ -6,8 +6,8 @@ mod charging;
 mod continuing;
 mod credit;
 mod extending;
-mod extensions;
 mod external;
+mod facts;
 mod features;
 mod fetching;
 mod funds;
@@ -99,5 +99,7 @@ fn submission(n: u64, spec: &TaskSpec) -> Submission {
         retry: spec.retry.clone(),
         plan: None,
         scores: Scores::NotAsked,
+        admission: None,
+        proof: None,
     }
 }

@@ -35,6 +35,7 @@ fn provider_counter_offers_another_variant() {
         round: 1,
         document: None,
         custodians: Vec::new(),
+        details: Default::default(),
     };
     net.feed(1, Input::Message { from: MemberId(1), message: Message::Ask(Box::new(ask)) });
     let decline = net.mail.iter().find_map(|(.., m)| match m {
@@ -105,6 +106,7 @@ fn provider_refuses_a_document_that_exceeds_its_need() {
                 round: 1,
                 document: (!hold).then(|| document.clone()),
                 custodians: Vec::new(),
+                details: Default::default(),
             };
             net.feed(1, Input::Message { from: MemberId(1), message: Message::Ask(Box::new(ask)) });
             if let Some((.., Message::Offer(offer))) = net.mail.pop() {
@@ -118,6 +120,8 @@ fn provider_refuses_a_document_that_exceeds_its_need() {
                     limits: Limits::default(),
                     document,
                     custodians: Vec::new(),
+                    min_release: Default::default(),
+                    profile: Default::default(),
                 };
                 net.feed(1, Input::Message { from: MemberId(1), message: Message::Award(Box::new(award)) });
             }

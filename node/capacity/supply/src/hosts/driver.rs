@@ -3,6 +3,7 @@
 use super::host::MACHINE;
 use super::{Hosts, Machine, key_of, reason_of, unstored};
 use adapter_contract::host::{HostRequest, Severity};
+use consensus_core::admission::RunKind;
 use consensus_core::negotiation::{Attempt, HostInput, Input, LeasePhase, LeaseRecord, RunNotice, TakenChips};
 use node_api::hosts::HostState;
 use node_api::problem::ApiError;
@@ -89,7 +90,8 @@ impl Driver {
                     // A replica's origin stops it once it is replaced. If that takes too long, its machine does.
                     let fault = host.cause_for(key_of(lease), Severity::Lost)?;
                     let is_spared = fault.state == HostState::ShuttingDown && machine.offline_for.is_none();
-                    (!is_spared || !hosts.is_replica(lease)).then(|| reason_of(fault))
+                    (!is_spared || !matches!(lease.facts.profile.kind, RunKind::Replica { .. }))
+                        .then(|| reason_of(fault))
                 });
                 if let Some(reason) = cause {
                     hosts.displace(lease, reason).await?;

@@ -20,7 +20,6 @@ use crate::deferred::DeferredTasks;
 use crate::records::{Summary, TaskRecords, TaskRecordsError};
 use consensus_base::shared::Shared;
 use consensus_base::time::Timestamp;
-use consensus_core::admission::Admission;
 use consensus_core::custody::{CustodyRecord, Durability};
 use consensus_core::negotiation::{
     Attempt, Decision, EndedRun, EventKind, LeaseRecord, Record, TaskEvent, TaskRecord, TaskState,
@@ -176,15 +175,6 @@ impl TaskReadModel {
     /// The underlying records.
     pub fn records(&self) -> &TaskRecords {
         &self.records
-    }
-
-    /// What the origin decided when it admitted `task`. Reads one row.
-    pub fn admission(&self, task: &TaskEntry) -> Admission {
-        let extensions = self.records.task_extensions(task.record.task).unwrap_or_else(|error| {
-            tracing::warn!(task_id = %task.record.task, %error, "failed to read a task's admission record");
-            Default::default()
-        });
-        Admission::of_task(&task.record, &extensions)
     }
 
     /// Builds the index of stored tasks. Call once at startup. Blocking.
@@ -357,7 +347,7 @@ impl TaskReadModel {
                 Record::LeaseSettled(attempt) => {
                     inner.deciders.remove(&attempt);
                 }
-                Record::Decision(_) | Record::Stay(_) | Record::AllowedCustodians(..) => {}
+                Record::Decision(_) | Record::Stay(_) | Record::AllowedCustodians(..) | Record::KeptServers(..) => {}
             }
         }
     }

@@ -3,7 +3,7 @@
 use super::admit::{Candidate, Purpose};
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
-use consensus_core::negotiation::{Attempt, ChipNeed, Need, SpotHistory, TaskPrice, TaskState, read_document};
+use consensus_core::negotiation::{Attempt, ChipNeed, Need, TaskPrice, TaskState, read_document};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
@@ -79,7 +79,7 @@ impl TaskService {
         let binding = task.custody.binding.as_deref();
         let mut view = unplaced(spec, &task.record.need, binding.map_or(0, |binding| binding.target.variant));
         view.refusal = refusal(task).map(Into::into);
-        let history = SpotHistory::of(&self.read_model().records().task_extensions(task.record.task)?);
+        let history = task.custody.facts.spot;
         view.preemptions = history.preemptions;
         let Some(binding) = binding else { return Ok(view) };
         view.spot = history.terms.map(Into::into);

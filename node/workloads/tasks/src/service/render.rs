@@ -5,7 +5,7 @@ use super::outputs::{file_view, missing, outputs_view};
 use crate::negotiation::TaskEntry;
 use crate::negotiation::copies::inputs_to_copy;
 use adapter_files::log::is_stream;
-use consensus_core::negotiation::{Actor, BUDGET_PRINCIPAL, EndedRun, EventKind, TaskEvent, TaskState, read_document};
+use consensus_core::negotiation::{Actor, EndedRun, EventKind, TaskEvent, TaskState, read_document};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobOptions;
@@ -109,7 +109,7 @@ fn shown_reason(state: TaskState, recorded: Option<&Reason>) -> Option<ReasonVie
 
 /// A task that a budget or a balance has cancelled still has work to do.
 fn with_budget(mut reason: ReasonView, task: &TaskEntry) -> ReasonView {
-    let is_budget = task.custody.cancel.as_ref().is_some_and(|cancel| cancel.principal.starts_with(BUDGET_PRINCIPAL));
+    let is_budget = task.custody.cancel.as_ref().is_some_and(|cancel| cancel.by.is_budget);
 
     if is_budget && reason.code == ReasonCode::Cancelled.code() {
         let id = super::names::short_id(task.record.task);
