@@ -11,7 +11,7 @@ pub mod report;
 #[cfg(test)]
 mod tests;
 
-pub use cpi::legacy::{executable_marker, executable_outputs};
+pub use cpi::outcome::{executable_marker, executable_outputs};
 pub use ending::{Ending, write_report};
 pub use names::{archive_folder, archive_name, archived_output, is_archive, is_result_of};
 

@@ -4,7 +4,6 @@
 //! Nothing here opens a socket or a file, so `netsim` runs the same code as the daemon.
 
 pub mod admission;
-pub mod capability;
 pub mod catalogue;
 pub mod custody;
 mod json;

@@ -9,16 +9,18 @@
 use crate::last_migration;
 use bytes::Bytes;
 use consensus_base::codec;
+use consensus_base::release::Release;
 use consensus_base::time::Timestamp;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
 use cpi::run::RunId;
-use node_mesh::{MeshError, MeshHandle, Release, Retired, StreamClass};
+use node_mesh::{MeshError, MeshHandle, Retired, StreamClass};
 use node_storage::{Table, tables};
 use std::collections::BTreeSet;
 
 /// How long after its migration a node waits. Then a provider of 0.5.0 discards the results of an ended run anyway.
 const WAIT_MS: u64 = 7 * 86_400_000;
+const FORMAT_OF_0_5: u32 = 5;
 const NEGOTIATION: &str = "/causeway/negotiation/1.0.0";
 
 /// What 0.5.0 is told of this node. Without the capability `extensions`, it prefers other custodians for new tasks.
@@ -53,7 +55,7 @@ pub struct Boundary {
 impl Boundary {
     /// `None` if the records are not from 0.5.0 or earlier, so that they have no run in common with such a member.
     pub fn open(records: &Records, mesh: &MeshHandle) -> Result<Option<Self>, StoreError> {
-        let migration = last_migration(records)?.filter(|migration| migration.from_format <= Release::UNNUMBERED.0);
+        let migration = last_migration(records)?.filter(|migration| migration.from_format <= FORMAT_OF_0_5);
         let deadline = migration.map(|migration| Timestamp(migration.at.0 + WAIT_MS));
         Ok(deadline.map(|deadline| Self { records: records.clone(), mesh: mesh.clone(), deadline }))
     }
@@ -66,7 +68,7 @@ impl Boundary {
 
         for member in members.into_iter().filter(|member| *member != self.mesh.me()) {
             let was_upgraded = UPGRADED.contains(&self.records, &member)?;
-            let is_upgraded = connected.get(&member).map_or(was_upgraded, |release| *release > Release::UNNUMBERED);
+            let is_upgraded = connected.get(&member).map_or(was_upgraded, |release| *release >= Release::BASELINE);
             match (was_upgraded, is_upgraded) {
                 (false, true) => UPGRADED.put(&mut batch, &member, &()),
                 // It has been restored from an earlier backup.

@@ -52,7 +52,7 @@ use node_tasks::run_peers::RunPeers;
 use node_tasks::service::arrivals::Arrivals;
 use node_tasks::service::holdings::is_excluded;
 use node_tasks::service::retention::{TaskRetention, keep_swept};
-use node_tasks::service::storage::{chunk_project, delete_copies};
+use node_tasks::service::storage::chunk_project;
 use node_tasks::service::{TaskParts, TaskService};
 use node_telemetry::background;
 use std::collections::BTreeMap;
@@ -388,7 +388,6 @@ impl Placement {
 
         let (read_model, copies) = (Arc::clone(negotiation.read_model()), Arc::clone(negotiation.read_model()));
         let (leases, learner) = (Arc::clone(negotiation.read_model()), negotiation.clone());
-        let (known, copied) = (Arc::clone(negotiation.read_model()), store.clone());
         let (projects, own) = (Arc::clone(negotiation.read_model()), *me);
         store.set_task_projects(move |task| chunk_project(&projects, own, task));
         let policies = Arc::clone(negotiation.read_model());
@@ -397,7 +396,6 @@ impl Placement {
             .excluding(move |member, task| is_excluded(&policies, &regions, own, member, task))
             .with_deciders(move |member, run| leases.decides(member, run))
             .noting_copies(move |member, task| copies.note_copy(member, task))
-            .deleting_copies(move |member, task| delete_copies(&known, &copied, member, task))
             .noting_egress(note_egress)
             .noting_transfers(move |member, transfer| learner.note_transfer(member, transfer));
         let (fetcher, results_ms) = (Arc::new(fetcher), config.artifacts.result_ttl_s.saturating_mul(1000));

@@ -384,15 +384,9 @@ fn the_node_reads_one_clock() {
 fn only_the_wording_module_parses_a_detail() {
     let is_protocol = |source: &&Source| {
         ["cpi/", "consensus/", "node/"].iter().any(|folder| source.path.starts_with(folder))
-            && ![
-                "node/interfaces/cli/",
-                "node/interfaces/commands/",
-                "/legacy",
-                "negotiation/wording.rs",
-                "node/migrate/",
-            ]
-            .iter()
-            .any(|exempt| source.path.contains(exempt))
+            && !["node/interfaces/cli/", "node/interfaces/commands/", "negotiation/wording.rs", "node/migrate/"]
+                .iter()
+                .any(|exempt| source.path.contains(exempt))
             && !source.is_test()
     };
     let parses = |source: &&Source| {

@@ -14,16 +14,15 @@ mod inferred;
 mod needs;
 mod profile;
 mod quote;
-mod release;
 
 use crate::json::is_default;
+pub use consensus_base::release::Release;
 use cpi::ids::TaskId;
 pub use guest::{Guest, InvalidPseudonym, Pseudonym};
 pub use inferred::Evidence;
 pub use needs::TaskNeeds;
 pub use profile::{ReplicaGroup, RunKind, RunProfile};
 pub use quote::Quote;
-pub use release::Release;
 use serde::{Deserialize, Serialize};
 
 const DEFAULT_PROJECT: &str = "default";

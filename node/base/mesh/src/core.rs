@@ -4,7 +4,6 @@ use crate::class::Channel;
 use crate::direct::Callbacks;
 use crate::endpoint::server::Registration;
 use crate::gossip::Subscription;
-use crate::greeting::Release;
 use crate::lane::OPEN_TIMEOUT;
 use crate::link::Link;
 use crate::paths::reachability::Reachability;
@@ -16,6 +15,7 @@ use crate::{Handlers, MeshError, MeshStats, PeerEvent, RosterEntry, addresses, g
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use consensus_base::envelope::Federation;
+use consensus_base::release::Release;
 use consensus_registry::membership::{Candidate, PEERS_MAX, choose_peers};
 use cpi::ids::MemberId;
 use libp2p::gossipsub::{MessageAcceptance, MessageId};

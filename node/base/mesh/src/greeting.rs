@@ -8,6 +8,7 @@ use crate::class::Channel;
 use crate::core::Core;
 use crate::lane::send_hello;
 use consensus_base::codec::{self, CodecError};
+use consensus_base::release::Release;
 use cpi::ids::MemberId;
 use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use libp2p::{PeerId, Stream};
@@ -15,15 +16,8 @@ use std::io;
 
 const VERSION: u8 = 1;
 
-/// The number of a release, which is the 6 of 0.6.0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Release(pub u32);
-
-impl Release {
-    pub const CURRENT: Self = Self(6);
-    /// The last release whose greeting has no number. It lacks the second version of the peer protocols.
-    pub const UNNUMBERED: Self = Self(5);
-}
+/// A greeting without a number is from this release or an earlier one.
+const UNNUMBERED: Release = Release(5);
 
 fn encode(capabilities: &[&str]) -> Result<Vec<u8>, CodecError> {
     codec::encode(VERSION, &(capabilities, Release::CURRENT.0))
@@ -32,10 +26,10 @@ fn encode(capabilities: &[&str]) -> Result<Vec<u8>, CodecError> {
 fn decode(bytes: &[u8]) -> Result<Release, CodecError> {
     let (_, length): (Vec<String>, _) = codec::decode_head(VERSION, bytes, bytes.len())?;
     if length == bytes.len() {
-        return Ok(Release::UNNUMBERED);
+        return Ok(UNNUMBERED);
     }
 
-    let ((_, number), _): ((Vec<String>, u32), _) = codec::decode_head(VERSION, bytes, bytes.len())?;
+    let ((_, number), _): ((Vec<String>, u16), _) = codec::decode_head(VERSION, bytes, bytes.len())?;
     Ok(Release(number))
 }
 
@@ -77,7 +71,7 @@ mod tests {
     #[test]
     fn both_releases_read_each_others_greeting() {
         let names = BTreeSet::from(["planned-stops".to_owned()]);
-        assert_eq!(decode(&codec::encode(VERSION, &names).unwrap()).unwrap(), Release::UNNUMBERED);
+        assert_eq!(decode(&codec::encode(VERSION, &names).unwrap()).unwrap(), UNNUMBERED);
 
         let own = encode(&["planned-stops"]).unwrap();
         assert_eq!(decode(&own).unwrap(), Release::CURRENT);

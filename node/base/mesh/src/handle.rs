@@ -3,13 +3,13 @@
 use crate::class::Channel;
 use crate::core::{Command, Core};
 use crate::gossip::Subscription;
-use crate::greeting::Release;
 use crate::stats::add;
 use crate::{
     BulkStream, GossipTopic, MeshError, MeshStats, PeerEvent, PeerView, RosterEntry, StreamClass, Topic, TopicHandler,
     bulk,
 };
 use bytes::Bytes;
+use consensus_base::release::Release;
 use consensus_base::shared::Shared;
 use cpi::ids::MemberId;
 use node_telemetry::background::supervise;
@@ -169,11 +169,6 @@ impl MeshHandle {
     /// Whether `member` is connected, and the handshake of that connection is complete.
     pub fn is_greeted(&self, member: MemberId) -> bool {
         member == self.core.me || self.core.greeted.borrow().contains_key(&member)
-    }
-
-    /// Whether `member` is connected with a release that lacks this one's protocols for tasks and files.
-    pub fn is_outdated(&self, member: MemberId) -> bool {
-        self.core.greeted.borrow().get(&member) == Some(&Release::UNNUMBERED)
     }
 
     /// Follows the other members of which [`Self::is_greeted`] holds, with their releases.

@@ -8,11 +8,11 @@
 use crate::class::Channel;
 use crate::core::Core;
 use crate::frame::{Frame, FrameError, FrameKind, Hello, Welcome};
-use crate::greeting::Release;
 use crate::pipe::{FrameReader, StreamEnd, write_frames};
 use crate::stats::add;
 use crate::{MeshError, StreamClass, greeting};
 use bytes::Bytes;
+use consensus_base::release::Release;
 use cpi::ids::MemberId;
 use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use libp2p::{PeerId, Stream};
@@ -295,7 +295,7 @@ pub(super) async fn open_stream(
     let mut control = core.control_for(class.into());
     let stream = control.open_stream(peer, class.protocol()).await.map_err(|error| match error {
         libp2p_stream::OpenStreamError::UnsupportedProtocol(_) => {
-            let is_old = core.greeted.borrow().get(&member) == Some(&Release::UNNUMBERED);
+            let is_old = core.greeted.borrow().get(&member).is_some_and(|release| *release < Release::BASELINE);
             let reason = if is_old { "its node has yet to be upgraded" } else { Welcome::NotAdmitted.reason() };
             MeshError::Refused { member, reason }
         }

@@ -65,7 +65,6 @@ pub use class::{ClassLimits, StreamClass};
 pub use config::{MeshConfig, MeshSettings};
 pub use endpoint::{CallError, Codec, Endpoint, MessageError, base64};
 pub use error::{MeshError, StartMeshError};
-pub use greeting::Release;
 pub use handle::MeshHandle;
 pub use handlers::{
     BulkHandler, FrameHandler, GossipHandler, GossipVerdict, Handlers, JoinHandler, JoinPeer, Late, TopicHandler,

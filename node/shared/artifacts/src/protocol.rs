@@ -17,8 +17,6 @@ const TAG: &[u8] = b"artifact";
 const RECEIPT_TAG: &[u8] = b"artifact-kept";
 /// Header prefix of a [`Check`].
 const CHECK_TAG: &[u8] = b"artifact-check";
-/// Header prefix of a [`DeletionNotice`].
-const DELETION_TAG: &[u8] = b"artifact-deleted";
 /// Header prefix of a [`Chunked`] request.
 const CHUNKED_TAG: &[u8] = b"artifact-chunks";
 const VERSION: u8 = 1;
@@ -124,20 +122,6 @@ impl TransferAck {
     }
 }
 
-/// An origin's request to delete the copies of a task's files. The response is one byte: 1 if they were deleted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct DeletionNotice(pub TaskId);
-
-impl DeletionNotice {
-    pub fn to_header(self) -> bytes::Bytes {
-        [DELETION_TAG, &self.0.0].concat().into()
-    }
-
-    pub fn from_header(header: &[u8]) -> Option<Self> {
-        Some(Self(TaskId(header.strip_prefix(DELETION_TAG)?.try_into().ok()?)))
-    }
-}
-
 /// Response header: a status byte and a big-endian 64-bit size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Answer {
@@ -210,6 +194,6 @@ async fn a_peer_learns_whether_a_copy_is_unavailable_or_lost() {
 fn golden_messages() {
     golden::binary::<Check>("messages/artifact-check", VERSION);
     golden::binary::<Chunked>("messages/artifact-chunks", VERSION);
-    let (ack, deletion) = (TransferAck(TaskId([1; 16])).to_header(), DeletionNotice(TaskId([2; 16])).to_header());
-    golden::exact("messages/artifact-headers", &[TAG, CHECK_TAG, &ack, &deletion].concat());
+    let ack = TransferAck(TaskId([1; 16])).to_header();
+    golden::exact("messages/artifact-headers", &[TAG, CHECK_TAG, &ack].concat());
 }

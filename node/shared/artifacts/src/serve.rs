@@ -1,7 +1,7 @@
 //! The server side of transfers: sends an artifact to a member that takes part in a task that pins it.
 
 use crate::pins::PinOwner;
-use crate::protocol::{Answer, Check, Chunked, DeletionNotice, Transfer, TransferAck};
+use crate::protocol::{Answer, Check, Chunked, Transfer, TransferAck};
 use crate::store::ArtifactStore;
 use adapter_contract::contract::RunKey;
 use async_trait::async_trait;
@@ -17,7 +17,6 @@ type Decides = dyn Fn(MemberId, RunKey) -> bool + Send + Sync;
 type NoteTransfer = dyn Fn(MemberId, Transfer) + Send + Sync;
 type NoteEgress = dyn Fn(RunKey, u64) + Send + Sync;
 type NoteCopy = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
-type DeleteCopy = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
 
 /// Serves artifact streams.
 #[derive(Clone)]
@@ -27,7 +26,6 @@ pub struct ArtifactServer {
     is_excluded: Arc<TakesPart>,
     decides: Arc<Decides>,
     note_copy: Arc<NoteCopy>,
-    delete_copy: Arc<DeleteCopy>,
     pub(super) note_transfer: Arc<NoteTransfer>,
     pub(super) note_egress: Arc<NoteEgress>,
     pub(super) sendings: Arc<crate::chunked::serve::Sendings>,
@@ -43,7 +41,6 @@ impl ArtifactServer {
             is_excluded: Arc::new(|_, _| false),
             decides: Arc::new(|_, _| false),
             note_copy: Arc::new(|_, _| false),
-            delete_copy: Arc::new(|_, _| false),
             note_transfer: Arc::new(|_, _| ()),
             note_egress: Arc::new(|_, _| ()),
             sendings: Arc::default(),
@@ -69,13 +66,6 @@ impl ArtifactServer {
         Self { note_copy: Arc::new(note), ..self }
     }
 
-    /// Calls `delete`, which may block, when a member reports that it deleted a task's results. `delete` checks the
-    /// member's right, and returns whether it deleted this node's copies.
-    #[must_use]
-    pub fn deleting_copies(self, delete: impl Fn(MemberId, TaskId) -> bool + Send + Sync + 'static) -> Self {
-        Self { delete_copy: Arc::new(delete), ..self }
-    }
-
     /// Calls `note` when a member acknowledges a large transfer.
     #[must_use]
     pub fn noting_transfers(self, note: impl Fn(MemberId, Transfer) + Send + Sync + 'static) -> Self {
@@ -93,13 +83,6 @@ impl ArtifactServer {
         if let Some(TransferAck(task)) = TransferAck::from_header(header) {
             // Ignore failures: the sender retries if it gets no response.
             let _ = stream.write_u8((self.note_copy)(from, task).into()).await;
-            let _ = stream.shutdown().await;
-            return;
-        }
-        if let Some(DeletionNotice(task)) = DeletionNotice::from_header(header) {
-            let delete = Arc::clone(&self.delete_copy);
-            let is_deleted = spawn_blocking(move || delete(from, task)).await.unwrap_or(false);
-            let _ = stream.write_u8(is_deleted.into()).await;
             let _ = stream.shutdown().await;
             return;
         }

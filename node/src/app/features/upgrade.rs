@@ -1,4 +1,5 @@
-//! Waits for the members that have yet to be upgraded from 0.5.0, and names them in an alert. See `node_migrate::boundary`.
+//! Members of other releases. The negotiator learns each member's release, and waits for those that have yet to be
+//! upgraded from 0.5.0, which an alert names. See `node_migrate::boundary`.
 
 use crate::app::App;
 use crate::app::placement::Placement;
@@ -7,6 +8,7 @@ use consensus_raft::RegistryHandle;
 use consensus_registry::command::RING_VERSION_BASELINE;
 use cpi::ids::MemberId;
 use node_alerts::{Alerts, Fault};
+use node_mesh::MeshHandle;
 use node_migrate::boundary::Boundary;
 use node_telemetry::background;
 use std::collections::BTreeSet;
@@ -26,6 +28,9 @@ struct UpgradeWait {
 }
 
 pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
+    let follow = follow_releases(app.mesh.clone(), app.placement()?);
+    background::spawn("member_releases", app.stop.clone().run_until_cancelled_owned(follow));
+
     let Some(boundary) = Boundary::open(&app.records, &app.mesh)? else { return Ok(()) };
     let period = Duration::from_millis(app.config.negotiation.lease_renew_ms);
 
@@ -33,6 +38,23 @@ pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
     let wait = UpgradeWait { boundary, placement: app.placement()?, registry, alerts: app.get()?, period };
     background::every("upgrade_wait", period, &app.stop, wait, UpgradeWait::round);
     Ok(())
+}
+
+async fn follow_releases(mesh: MeshHandle, placement: Arc<Placement>) {
+    let mut greeted = mesh.watch_greeted();
+    loop {
+        let releases = greeted.borrow_and_update().clone();
+        let update = placement.negotiation.update(move |machine, _| {
+            for (member, release) in releases {
+                machine.set_release(member, release);
+            }
+        });
+
+        // Either fails only when the node stops.
+        if update.await.is_err() || greeted.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 impl UpgradeWait {

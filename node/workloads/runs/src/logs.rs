@@ -189,7 +189,12 @@ fn read_error(member: MemberId, error: CallError) -> ReadLogError {
     }
 }
 
-node_mesh::released_service!(LogService, ENDPOINT);
+impl LogService {
+    /// Registers this service's endpoint.
+    pub fn serve_peers(self: Arc<Self>, mesh: &MeshHandle) {
+        mesh.serve(ENDPOINT, self, |this, from, request| async move { this.respond(from, request).await });
+    }
+}
 
 #[cfg(test)]
 mod tests {

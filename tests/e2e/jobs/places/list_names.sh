@@ -4,9 +4,6 @@
 away='placement: { regions: [r1] }'
 bound='must stay in CN-BJ'
 
-# A federation that a node of 0.4.0 may still join takes none.
-fails 1 '' api takes-list-names
-eventually causeway member policy --notice-period 14d
 eventually api takes-list-names
 
 # An input travels under its list name, and is still found by its SHA-256.

@@ -97,16 +97,3 @@ impl Core {
         Ok([&[SERVED], &response[..]].concat().into())
     }
 }
-
-/// Implements `serve_peers`, which serves an endpoint with the type's method `respond(&self, from, request)`.
-#[macro_export]
-macro_rules! released_service {
-    ($service:ty, $endpoint:expr) => {
-        impl $service {
-            /// Registers this service's endpoint.
-            pub fn serve_peers(self: ::std::sync::Arc<Self>, mesh: &$crate::MeshHandle) {
-                mesh.serve($endpoint, self, |this, from, request| async move { this.respond(from, request).await });
-            }
-        }
-    };
-}

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::class::Channel;
+use consensus_base::release::Release;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 

@@ -9,7 +9,7 @@ use crate::chunked::request::Response;
 use crate::error::PutError;
 use crate::plain::PlainCopies;
 use crate::progress::{FileProgress, Progress};
-use crate::protocol::{Answer, Check, DeletionNotice, Transfer, TransferAck};
+use crate::protocol::{Answer, Check, Transfer, TransferAck};
 use crate::store::ArtifactStore;
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
@@ -308,13 +308,6 @@ impl ArtifactFetcher {
     pub async fn send_receipt(&self, member: MemberId, task: TaskId) -> bool {
         let response = async { self.opener.open_stream(member, TransferAck(task).to_header()).await?.read_u8().await };
         matches!(tokio::time::timeout(STALL, response).await, Ok(Ok(1)))
-    }
-
-    /// Asks `member` to delete its copies of the files of `task`. Returns whether it responded.
-    pub async fn send_deletion(&self, member: MemberId, task: TaskId) -> bool {
-        let response =
-            async { self.opener.open_stream(member, DeletionNotice(task).to_header()).await?.read_u8().await };
-        matches!(tokio::time::timeout(STALL, response).await, Ok(Ok(_)))
     }
 
     /// Restarts the grace period of a stored copy that can stand in for a transfer from `member`, and returns whether

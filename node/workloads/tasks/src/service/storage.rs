@@ -32,7 +32,7 @@ pub(super) fn wait_view(reason: &Reason) -> ReasonView {
 }
 
 /// Deletes this node's copies of the files of another region's task, if `member` is entitled to ask. Blocking.
-pub fn delete_copies(read_model: &TaskReadModel, store: &ArtifactStore, member: MemberId, id: TaskId) -> bool {
+pub(super) fn delete_copies(read_model: &TaskReadModel, store: &ArtifactStore, member: MemberId, id: TaskId) -> bool {
     let mut deletion = Deletion::default();
     deletion.tasks.insert(id);
     let is_entitled = match read_model.task(id) {

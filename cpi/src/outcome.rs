@@ -1,6 +1,7 @@
-//! The binary encoding of a [`Reason`], and the marker of executable outputs. Signed outcomes contain both.
+//! The binary encoding of a [`Reason`], and the marker of executable outputs. Outcomes are signed and hashed with
+//! both, so neither can change.
 //!
-//! Release 0.1.0 cannot decode a code that was added after it. Binary formats therefore carry the closest released code,
+//! Binary formats have only the codes of release 0.1.0. A later one is written as the closest of those,
 //! with the actual one in front of the detail, as in `[image_missing] manifest unknown`. Decoding reverses this.
 
 use crate::reason::{Fault, Reason, ReasonCode};
@@ -17,7 +18,7 @@ struct Encoded<Text> {
     detail: Text,
 }
 
-/// The released code with the same fault, so that older nodes retry in the same cases.
+/// The code of release 0.1.0 with the same fault.
 fn stand_in(code: ReasonCode) -> ReasonCode {
     match code.fault() {
         Fault::Submitter => ReasonCode::StartFailed,
@@ -53,7 +54,7 @@ impl<'de> Deserialize<'de> for Reason {
 }
 
 /// The name of an extra entry among a result's logs that says which of its outputs are executable: a `1` or `0` for each,
-/// in order. Nodes that do not know the name ignore the entry. `None` if no output is executable.
+/// in order. `None` if no output is executable.
 pub fn executable_marker(is_executable: &[bool]) -> Option<String> {
     let flags = is_executable.iter().map(|is| if *is { '1' } else { '0' });
     is_executable.contains(&true).then(|| EXECUTABLE.chars().chain(flags).collect())
