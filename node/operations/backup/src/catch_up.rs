@@ -53,11 +53,7 @@ pub struct CatchUp {
 impl CatchUp {
     /// Fetches and merges the tasks of the members that respond. It first merges the escrow, so call it before
     /// placement starts and before any feature has read its rows.
-    pub async fn start(None, records, mesh, key).await
-    }
-
-    /// Like [`Self::start`]. With the data folder, it first merges the escrow, so no feature may have read its rows.
-    pub async fn start_in(
+    pub async fn start(
         data_dir: PathBuf,
         records: Records,
         mesh: MeshHandle,
@@ -141,21 +137,21 @@ impl CatchUp {
     /// while no holder could be reached.
     async fn merge_escrow(&self, data_dir: PathBuf) -> Result<(), Failure> {
         if self.awaits_escrow() {
-                let search = self.search_at_start().await?;
-                if let Some(deposit) = search.newest {
-                    let tasks = self.tasks.clone();
-                    let me = self.mesh.me();
-                    let merge = move || -> Result<u64, Failure> {
-                        deposit.merge(tasks.records(), &data_dir)?;
-                        Ok(tasks.merge_escrowed(me)?.tasks)
-                    };
+            let search = self.search_at_start().await?;
+            if let Some(deposit) = search.newest {
+                let tasks = self.tasks.clone();
+                let me = self.mesh.me();
+                let merge = move || -> Result<u64, Failure> {
+                    deposit.merge(tasks.records(), &data_dir)?;
+                    Ok(tasks.merge_escrowed(me)?.tasks)
+                };
 
-                    let merged = tokio::task::spawn_blocking(merge).await??;
-                    self.update(|report| {
-                        report.objects = ObjectsState::Recovered;
-                        report.tasks += merged;
-                    });
-                }
+                let merged = tokio::task::spawn_blocking(merge).await??;
+                self.update(|report| {
+                    report.objects = ObjectsState::Recovered;
+                    report.tasks += merged;
+                });
+            }
         } else {
             self.give_up_escrow()?;
         }
