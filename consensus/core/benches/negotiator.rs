@@ -72,6 +72,8 @@ fn submission() -> Submission {
         retry: spec.retry,
         plan: None,
         scores: Scores::NotAsked,
+        admission: None,
+        proof: None,
     }
 }
 

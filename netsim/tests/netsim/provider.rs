@@ -79,6 +79,7 @@ fn ask(n: u64, attempt: u32, chips: u32, mode: AskMode) -> Ask {
         round: 1,
         document: (mode == AskMode::CommitIf).then_some(submission.document),
         custodians: vec![MemberId(1)],
+        details: Default::default(),
     }
 }
 
@@ -112,6 +113,8 @@ fn award(n: u64, chips: u32, offer: &Offer) -> Message {
         limits: Limits { price_hour_micro_max: Some(offer.price_hour_micro), start_in_ms_max: None },
         document: submission.document,
         custodians: vec![MemberId(1)],
+        min_release: Default::default(),
+        profile: Default::default(),
     }))
 }
 

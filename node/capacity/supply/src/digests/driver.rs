@@ -101,7 +101,7 @@ impl Driver {
         let mut events = self.parts.mesh.events();
         let mut applied = self.parts.applied.clone();
         let mut members = self.parts.members.changes();
-        let mut capabilities = self.parts.mesh.watch_capabilities();
+        let mut greeted = self.parts.mesh.watch_greeted();
         let mut rtt_poll = background::interval(RTT_EVERY);
         let mut describe = background::interval(DESCRIBE_EVERY);
         let mut publish_at = Instant::now();
@@ -111,7 +111,7 @@ impl Driver {
                 () = stop.cancelled() => return,
                 // A task that names a region fails permanently if the negotiator does not know that region yet.
                 Ok(()) = members.changed() => self.sync_members().await,
-                Ok(()) = capabilities.changed() => self.sync_members().await,
+                Ok(()) = greeted.changed() => self.sync_members().await,
                 event = events.recv() => {
                     match event {
                         Err(RecvError::Closed) => return,

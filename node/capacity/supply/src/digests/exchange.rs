@@ -70,7 +70,7 @@ impl Exchange {
 
     /// Follows a member while it is connected.
     pub fn check_peer(&mut self, member: MemberId) {
-        self.subscriber.set_connected(self.now(), member, self.mesh.capabilities(member).is_some());
+        self.subscriber.set_connected(self.now(), member, self.mesh.is_greeted(member));
     }
 
     /// Makes the next [`Self::check_peer`] start a fetch.

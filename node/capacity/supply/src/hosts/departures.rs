@@ -1,7 +1,6 @@
 //! Reports to origins which of their runs must leave, so that they can replace the replicas of services in time.
 
 use super::{Hosts, key_of};
-use consensus_core::negotiation::{LeaseRecord, read_document};
 use cpi::ids::{MemberId, TaskId};
 use node_api::hosts::HostState;
 use node_api::problem::ApiError;

@@ -263,6 +263,7 @@ mod tests {
             member: Some(MemberId(member)),
             target: None,
             detail: String::new(),
+            facts: Default::default(),
         }
     }
 
@@ -281,6 +282,8 @@ mod tests {
             document: bytes::Bytes::new(),
             need,
             submitted: Timestamp(0),
+            admission: Default::default(),
+            proof: None,
         };
         let custodians = [1, 2, 3].map(MemberId).to_vec();
         TaskEntry {

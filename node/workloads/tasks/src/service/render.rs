@@ -254,6 +254,7 @@ mod tests {
             member: None,
             target: None,
             detail: String::new(),
+            facts: Default::default(),
         };
         let shown = |after, seqs: &[u32]| -> Vec<(u32, String, String)> {
             let events: Vec<TaskEvent> = seqs.iter().copied().map(event).collect();
