@@ -41,6 +41,7 @@ fn event(kind: EventKind, minute: u64, code: Option<ReasonCode>, detail: &str) -
         member: Some(OTHER),
         target: None,
         detail: detail.to_owned(),
+        facts: Default::default(),
     }))
 }
 
@@ -64,6 +65,7 @@ fn closed(provider: MemberId, code: Option<ReasonCode>) -> CustodyRecord {
         cancel: None,
         end: Some(Arc::new(EndMark { fence: Some(FENCE), digest, reason, outcome: Some(outcome(code)), at })),
         closed: true,
+        facts: Default::default(),
     }
 }
 
@@ -173,7 +175,16 @@ fn a_run_that_never_starts_is_late_unless_its_inputs_never_arrived() {
         let (variants, residency, on_partition) = (Vec::new(), Vec::new(), Default::default());
         let need = Need { variants, max_runtime_ms: 1, input_bytes, residency, priority: 50, on_partition };
         let (principal, document) = ("user".to_owned(), Default::default());
-        let task = TaskRecord { task: TASK, principal, idempotency_key: None, document, need, submitted: day(1) };
+        let task = TaskRecord {
+            task: TASK,
+            principal,
+            idempotency_key: None,
+            document,
+            need,
+            submitted: day(1),
+            admission: Default::default(),
+            proof: None,
+        };
         observed(&[
             Record::Task(Arc::new(task)),
             event(EventKind::Bound, 0, None, ""),
@@ -204,6 +215,7 @@ fn a_partner_is_judged_on_the_leases_of_its_pools() {
             document: Default::default(),
             phase: LeasePhase::Ended,
             outcome: Some(outcome(code)),
+            facts: Default::default(),
         };
         let partner_of = |pool: &str| (pool == "theirs").then(|| "acme".into());
         let evidence =

@@ -8,7 +8,6 @@ use consensus_billing::measure::Basis;
 use consensus_billing::observation::TaskFacts;
 use consensus_billing::receipt::BATCH_MAX;
 use consensus_billing::store::{ReadError, Row, Store, Table, Write, parse_key};
-use consensus_core::admission::Admission;
 use consensus_core::negotiation::{Attempt, ChargedRun, RunTime};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, TaskId};

@@ -3,11 +3,11 @@
 use crate::peers::MEMBER;
 use bytes::Bytes;
 use consensus_base::time::{Monotonic, Now, Timestamp};
+use consensus_core::admission::Evidence;
 use consensus_core::custody::{Binding, CustodyRecord, Durability};
-use consensus_core::negotiation::TaskFacts;
 use consensus_core::negotiation::{
-    Action, Input, Need, NegotiationConfig, Negotiator, Record, Restored, RestoredTask, TaskRecord, TaskState,
-    read_document,
+    Action, Input, Need, NegotiationConfig, Negotiator, Record, Restored, RestoredTask, TaskFacts, TaskRecord,
+    TaskState, read_document,
 };
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
@@ -37,13 +37,27 @@ impl Holder {
             negotiator.handle(now, Input::Member { member, place, active: true });
             negotiator.handle(now, Input::Rtt { member, rtt_ms: Some(10) });
         }
+
+        let principal = "ada/default";
+        let need = Need::of(&read_document(DOCUMENT).expect("a document").spec, &Dictionary::first());
+        let evidence = Evidence {
+            principal,
+            idempotency_key: None,
+            document: DOCUMENT,
+            need: &need,
+            is_pinned: false,
+            profile: None,
+        };
+        let admission = evidence.admission().into();
         let record = TaskRecord {
             task: TASK,
-            principal: "ada/default".to_owned(),
+            principal: principal.to_owned(),
             idempotency_key: None,
             document: Bytes::from_static(DOCUMENT),
-            need: Need::of(&read_document(DOCUMENT).expect("a document").spec, &Dictionary::first()),
+            need,
             submitted: Timestamp(0),
+            admission,
+            proof: None,
         };
         let mut custody = CustodyRecord::submitted(TASK, vec![ME], ME);
         if let Some(binding) = binding {

@@ -212,6 +212,7 @@ fn a_planned_stop_is_announced_to_a_counterparty_whose_connection_is_new_or_down
 #[test]
 fn a_repeated_announcement_reaches_a_member_that_has_connected_meanwhile() {
     let (mut net, provider, _) = running_for(3);
+    net.delivers_notices = false;
     let idle = net.nodes[3 - provider].member;
     net.feed(0, Input::Rtt { member: idle, rtt_ms: None });
     net.update(0, |machine, now| machine.announce_stop(now, 1_800_000));

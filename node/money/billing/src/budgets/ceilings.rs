@@ -11,7 +11,7 @@ use crate::service::{Accounts, internal};
 use consensus_base::time::Timestamp;
 use consensus_billing::estimate::{Activity, RunCost};
 use consensus_billing::run::Run;
-use consensus_core::admission::{Admission, TaskOwner};
+use consensus_core::admission::TaskOwner;
 use consensus_core::negotiation::ceiling::{
     Ceiling, CeilingChange, OpenSpending, RunOutlook, Shortfall, TaskSpending, Verdict,
 };
