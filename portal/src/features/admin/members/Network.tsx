@@ -37,7 +37,7 @@ const t = texts({
   remedy: ['Remedy', '处理建议'],
   alone: ['No other members', '没有其他成员'],
   silent: ['This region does not report its paths', '该区域未报告其路径'],
-  silentHint: ['It is unreachable, or runs a release before 0.5.0.', '该区域不可达，或其版本低于 0.5.0。'],
+  silentHint: ['It is unreachable.', '该区域不可达。'],
 });
 
 function Reachability({ view, mayTest }: { view: NodePaths; mayTest: boolean }): ReactNode {

@@ -16,7 +16,7 @@ import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { Described, NodeText } from '../parts';
-import { useGovernance, type Proposal } from './governance';
+import type { Proposal } from './governance';
 import { holdersNeeded, w } from './roster';
 import { standingTexts } from './standing';
 
@@ -155,7 +155,6 @@ function Ballot({ proposal }: { proposal: Proposal }): ReactNode {
   const voteAgainst = useAction(() => cast('against'), { done: w.voted });
 
   // Votes against exist only once all members run a release that knows them.
-  const acceptsVotesAgainst = useGovernance().data?.is_enforced;
 
   if (state === 'decided') return null;
   if (!can_vote && !own_vote) return <span className="muted">{t.noVote}</span>;
@@ -181,7 +180,7 @@ function Ballot({ proposal }: { proposal: Proposal }): ReactNode {
           onSubmit={() => cast('for')}
         />
       )}
-      {own_vote !== 'against' && acceptsVotesAgainst && (
+      {own_vote !== 'against' && (
         <Button {...IN_ROW} loading={voteAgainst.pending} onClick={() => voteAgainst.run()}>
           {t.voteAgainst}
         </Button>

@@ -1,6 +1,6 @@
 /** The part of the policy that covers admission, dormancy and the choice of the registry's voters. */
 
-import { Alert, Form, Input, Select } from 'antd';
+import { Form, Input, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { http, type Schema } from '@/api/client';
@@ -42,15 +42,6 @@ const t = texts({
   excluded: ['Never registry voters', '不担任注册表投票者的区域'],
   propose: ['Propose other rules', '提议修改规则'],
   vote: ['Vote for it', '投票赞成'],
-  notEnforced: ['These rules are not available yet', '这些规则尚未启用'],
-  notEnforcedEffect: [
-    'Until all members run 0.5.0 or later, nobody can vote against a proposal, and an older node can change the dictionary alone.',
-    '在所有成员升级到 0.5.0 或更高版本之前，无法投反对票，且旧版本节点可以单独修改数据字典。',
-  ],
-  waitsFor: [
-    (regions: string) => `Unreachable or not upgraded: ${regions}.`,
-    (regions: string) => `不可达或尚未升级的区域：${regions}。`,
-  ],
 });
 
 /** In a request, 0 turns the admission cap or the notice period off. */
@@ -112,30 +103,21 @@ function ProposeRules({ governance }: { governance: Governance }): ReactNode {
 
 function CurrentRules({ governance }: { governance: Governance }): ReactNode {
   const { can } = useAccess();
-  const { rules, is_enforced, waits_for, counted, reachable, admission_need } = governance;
+  const { rules, counted, reachable, admission_need } = governance;
   const cap = rules.admission_cap ? t.atMost(rules.admission_cap) : t.uncapped;
 
-  const notEnforced = (
-    <>
-      {t.notEnforcedEffect} {waits_for.length > 0 && t.waitsFor(waits_for.join(', '))}
-    </>
-  );
-
   return (
-    <>
-      {!is_enforced && <Alert type="info" showIcon title={t.notEnforced} description={notEnforced} />}
-      <Panel title={t.title} actions={can('members') && is_enforced && <ProposeRules governance={governance} />}>
-        <Facts
-          items={[
-            [t.counted, t.reachable(counted, reachable)],
-            [t.admission, cap + t.now(admission_need)],
-            [t.notice, noticeLabel(rules.notice_period_s)],
-            [t.named, <Chips names={rules.named_voters} />],
-            [t.excluded, <Chips names={rules.excluded_voters} />],
-          ]}
-        />
-      </Panel>
-    </>
+    <Panel title={t.title} actions={can('members') && <ProposeRules governance={governance} />}>
+      <Facts
+        items={[
+          [t.counted, t.reachable(counted, reachable)],
+          [t.admission, cap + t.now(admission_need)],
+          [t.notice, noticeLabel(rules.notice_period_s)],
+          [t.named, <Chips names={rules.named_voters} />],
+          [t.excluded, <Chips names={rules.excluded_voters} />],
+        ]}
+      />
+    </Panel>
   );
 }
 
