@@ -48,7 +48,7 @@ impl Holder {
             is_pinned: false,
             profile: None,
         };
-        let admission = evidence.admission().into();
+        let admission = evidence.admission();
         let record = TaskRecord {
             task: TASK,
             principal: principal.to_owned(),
