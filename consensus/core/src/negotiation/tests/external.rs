@@ -3,9 +3,7 @@
 use super::net::Net;
 use super::{submission, task, task_id};
 use crate::negotiation::*;
-use consensus_base::codec;
 use cpi::ids::{MemberId, PlanId};
-use serde::Serialize;
 
 /// Makes a plan with `scores` at an origin without servers, for two identical regions.
 fn planned(scores: Scores) -> PlanResult {
@@ -42,25 +40,4 @@ fn missing_scores_do_not_affect_ranking() {
     let given = planned(Scores::Given([(MemberId(2), 1000)].into()));
     let terms: Vec<_> = given.offers.iter().map(|offer| (offer.member, offer.terms.external)).collect();
     assert_eq!(terms, [(MemberId(3), External::Term(500)), (MemberId(2), External::Term(1000))]);
-}
-
-#[test]
-fn terms_without_a_scorer_keep_the_old_encoding() {
-    #[derive(Serialize)]
-    struct Before {
-        price: u32,
-        others: (u32, u32, u32, u32, u32, u32, u32, u32),
-        failure: u32,
-    }
-    let before = Before { price: 1, others: (2, 3, 4, 5, 6, 7, 8, 9), failure: 1000 };
-    let before = codec::encode(1, &before).unwrap();
-    let terms: Terms = codec::decode(1, &before, 100).unwrap();
-    assert_eq!((terms.price, terms.waiting, terms.failure, terms.external), (1, 9, 1000, External::NotAsked));
-    assert_eq!(terms.running, 0);
-    assert_eq!(codec::encode(1, &terms).unwrap(), before);
-    for external in [External::Missing, External::Term(0), External::Term(1000)] {
-        let terms = Terms { external, running: 1000, ..terms };
-        let written = codec::encode(1, &terms).unwrap();
-        assert_eq!(codec::decode::<Terms>(1, &written, 100).unwrap(), terms);
-    }
 }

@@ -61,7 +61,12 @@ fn ranks_get_distinct_servers_or_none() {
     assert_eq!(free_cores(&net), 14);
     assert_eq!(submit(&mut net, 2, &gang(2)), None, "it waits for a second server");
     assert_eq!(free_cores(&net), 14, "the waiting task blocks no server");
-    assert_eq!(submit(&mut net, 3, &gang(1)), Some(1));
+
+    // The free server is reserved for the waiting task, so only a short one may use it.
+    let mut short = gang(1);
+    short.max_runtime.ms = 60_000;
+    assert_eq!(submit(&mut net, 3, &short), Some(1));
+
     assert_eq!(submit(&mut net, 4, &gang(4)), None);
     assert_eq!(net.end(0, task_id(4)), Some(Some(ReasonCode::ShapeTooLarge)), "there are three servers");
 }
