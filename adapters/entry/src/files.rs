@@ -56,8 +56,7 @@ fn listing(path: &Path) -> io::Result<Listing> {
     let mut found = folder.read_dir()?.flatten();
     for found in found.by_ref().take(ENTRIES_MAX) {
         let Ok(metadata) = found.path().metadata().or_else(|_| found.metadata()) else { continue };
-        let mut entry = ListingEntry::default();
-        entry.name = found.file_name().to_string_lossy().into_owned();
+        let mut entry = ListingEntry { name: found.file_name().to_string_lossy().into_owned(), ..Default::default() };
         (entry.is_folder, entry.size_bytes, entry.modified_s) = (metadata.is_dir(), metadata.len(), metadata.mtime());
         listing.entries.push(entry);
     }

@@ -94,10 +94,12 @@ impl Adapter for KubernetesAdapter {
     }
 
     async fn limits(&self) -> Result<BTreeMap<String, PoolLimits>, AdapterError> {
-        let mut limits = PoolLimits::default();
-        // The runner replaces the image's entry point, and Kubernetes does not reveal what that was.
-        limits.needs_command = self.inner.config.runner.is_some();
-        limits.ranks_max = (!self.capabilities().gangs).then_some(1);
+        let limits = PoolLimits {
+            // The runner replaces the image's entry point, and Kubernetes does not reveal what that was.
+            needs_command: self.inner.config.runner.is_some(),
+            ranks_max: (!self.capabilities().gangs).then_some(1),
+            ..Default::default()
+        };
         Ok(self.inner.classes().limits(&limits))
     }
 

@@ -105,8 +105,10 @@ impl Inner {
         let found = found
             .filter(|claim| claim.metadata.deletion_timestamp.is_none() && phase(claim).as_deref() != Some("Lost"));
         let modes = found.as_ref().and_then(|claim| claim.spec.as_ref()?.access_modes.as_ref());
-        let mut report = VolumeReport::default();
-        report.is_shared = modes.map_or(config.shared, |modes| modes.iter().any(|mode| mode == "ReadWriteMany"));
+        let mut report = VolumeReport {
+            is_shared: modes.map_or(config.shared, |modes| modes.iter().any(|mode| mode == "ReadWriteMany")),
+            ..Default::default()
+        };
         (report.exists, report.source) = (found.is_some(), folder(request.id).into());
         Ok(report)
     }

@@ -59,8 +59,7 @@ impl Market {
 
     /// Gives a starting node's pools their terms.
     pub fn prepare(&self, node: &Node, machine: &mut Negotiator) {
-        let mut details = PoolDetails::default();
-        details.spot = self.spot;
+        let details = PoolDetails { spot: self.spot, ..Default::default() };
         machine.set_pool_details(node.pools.iter().map(|pool| (pool.spec.name.clone(), details.clone())).collect());
     }
 }

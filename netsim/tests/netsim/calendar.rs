@@ -140,8 +140,7 @@ fn only_a_task_whose_limit_cannot_delay_a_reservation_passes_it() {
 
 #[test]
 fn reservations_hold_can_fail() {
-    let mut policy = QueuePolicy::default();
-    policy.ignores_reservations = true;
+    let policy = QueuePolicy { ignores_reservations: true, ..Default::default() };
     let (mut cluster, _) = blocked(policy);
     cluster.submit(0, "ana/a", &job(1, 1, 2 * HOUR), MINUTE);
     let found = cluster.0.invariants.violations();
@@ -240,8 +239,7 @@ fn projects_with_jobs_of_hours_share_one_server_by_time() {
 #[test]
 fn a_user_whose_runs_were_short_goes_first_despite_equal_limits() {
     for predicts in [true, false] {
-        let mut policy = QueuePolicy::default();
-        policy.predicts = predicts;
+        let policy = QueuePolicy { predicts, ..Default::default() };
         let mut cluster = Cluster::under(policy, &[1]);
         let spec = job(8, 8, DAY);
         for (user, runs) in [("ana/a", 2 * HOUR), ("bo/a", MINUTE)] {
@@ -305,8 +303,7 @@ fn other_regions_book_no_more_than_their_share_at_one_time() {
     assert_eq!(sold.terms, None, "an order of a release without terms");
     assert!(cluster.book(3, 1, HOUR, DAY + 1).unwrap_err().contains("have booked 2"));
 
-    let mut query = BookingQuery::default();
-    query.duration_ms = 3 * DAY * 1000;
+    let query = BookingQuery { duration_ms: 3 * DAY * 1000, ..Default::default() };
     let now = cluster.0.nodes[0].clock.now(cluster.0.now_ms * 1000);
     let offer = |buyer| cluster.0.machine(0).booking_offers(now, MemberId(buyer), &query).remove(0);
     assert_eq!((offer(2).from(), offer(2).terms), (sold.until(), Some(cancellation)));

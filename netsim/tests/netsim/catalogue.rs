@@ -90,8 +90,7 @@ fn an_incomplete_view_refuses_neither_a_task_nor_a_plan_for_good() {
         match gap {
             "fetching" => world.feed(1, Input::Pools(pools().take(60).collect())),
             "not derived" => {
-                let mut details = PoolDetails::default();
-                details.derives_identifiers = true;
+                let details = PoolDetails { derives_identifiers: true, ..Default::default() };
                 world.update(1, |machine, _| machine.set_pool_details([("p60".to_owned(), details)].into()));
                 world.feed(1, Input::Pools(vec![pool("p60", 1, 8)]));
             }

@@ -101,8 +101,7 @@ impl Adapter for Backend {
             _ => {}
         }
 
-        let mut report = VolumeReport::default();
-        report.exists = volumes.contains_key(&request.id);
+        let report = VolumeReport { exists: volumes.contains_key(&request.id), ..Default::default() };
         Ok(report)
     }
 

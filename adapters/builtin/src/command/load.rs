@@ -30,11 +30,9 @@ impl ProcessLoad {
         let before = std::mem::replace(self, Self { at: Instant::now(), cpu_ms: cpu_ms(pids) });
         let elapsed_ms = self.at.duration_since(before.at).as_millis() as u64;
         let Resident { private, shared } = Resident::at_most(pids);
-        let mut sample = Sample::default();
         // The sum falls if a process is reaped by one outside the run. That sample is unknown.
-        sample.cpu_milli = self.cpu_ms.checked_sub(before.cpu_ms).and_then(|ms| (ms * 1000).checked_div(elapsed_ms));
-        sample.memory_bytes = Some(private + shared);
-        sample
+        let cpu_milli = self.cpu_ms.checked_sub(before.cpu_ms).and_then(|ms| (ms * 1000).checked_div(elapsed_ms));
+        Sample { cpu_milli, memory_bytes: Some(private + shared), ..Default::default() }
     }
 }
 

@@ -149,8 +149,7 @@ impl LocalBackend {
         local.log_bytes_max = config.log_bytes_max.unwrap_or(local.log_bytes_max);
         local.processes_max = config.processes_max.unwrap_or(local.processes_max);
         let networks = local.pools.iter().filter_map(|pool| Some((pool.name.clone(), config.network?))).collect();
-        let mut options = LocalOptions::default();
-        options.networks = networks;
+        let mut options = LocalOptions { networks, ..Default::default() };
         if config.close_private_addresses && config.network.is_none() {
             let why = "close_private_addresses needs network = \"outbound\"; network = \"host\" exempts this machine";
             return Err(wrong(why.to_owned()));

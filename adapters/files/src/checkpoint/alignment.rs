@@ -189,12 +189,13 @@ mod tests {
 
     /// A rank's number of saves, with `+` if it is behind, `.` if it has ended and `?` if it is out of contact.
     fn report(text: &str) -> RankCheckpoint {
-        let mut rank = RankCheckpoint::default();
-        rank.saves = text[..1].parse().unwrap();
-        rank.is_behind = text.contains('+');
-        rank.has_ended = text.contains('.');
-        rank.is_stale = text.contains('?');
-        rank
+        RankCheckpoint {
+            saves: text[..1].parse().unwrap(),
+            is_behind: text.contains('+'),
+            has_ended: text.contains('.'),
+            is_stale: text.contains('?'),
+            ..Default::default()
+        }
     }
 
     fn restarted(alignment: &Alignment) -> Alignment {

@@ -595,8 +595,7 @@ pub fn latest(store: &Path) -> io::Result<Option<CheckpointFound>> {
 /// Returns the state of the checkpoints of the rank that keeps them in `store`.
 pub fn of_rank(store: &Path) -> io::Result<RankCheckpoint> {
     // In this order, because the marker is removed after the state is written.
-    let mut rank = RankCheckpoint::default();
-    rank.is_behind = store.join(BEHIND).exists();
+    let mut rank = RankCheckpoint { is_behind: store.join(BEHIND).exists(), ..Default::default() };
     let state = read_state(store)?;
     (rank.sequence, rank.saves) = (state.latest.map_or(0, |latest| latest.sequence), state.saves);
     rank.has_ended = store.join(FINAL).exists();

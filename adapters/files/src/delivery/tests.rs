@@ -269,13 +269,7 @@ fn logs_alone_wait_for_the_full_interval_and_are_no_new_save() {
 #[test]
 fn a_gang_that_succeeds_saves_what_one_rank_wrote_last() {
     let reports = |saves: [u64; 2], has_ended| {
-        saves.map(|saves| {
-            let mut rank = RankCheckpoint::default();
-            rank.sequence = saves;
-            rank.saves = saves;
-            rank.has_ended = has_ended;
-            rank
-        })
+        saves.map(|saves| RankCheckpoint { sequence: saves, saves, has_ended, ..Default::default() })
     };
     for has_failed in [false, true] {
         let mut gang = GangProgress::default();

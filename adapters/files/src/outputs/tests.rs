@@ -95,10 +95,11 @@ fn ending(script: &str, adjust: impl FnOnce(&mut Ending)) -> (Option<ReasonCode>
         |script| assert!(Command::new("sh").args(["-ec", script]).current_dir(&work).status().unwrap().success());
     let wanted =
         ["*.json", REPORT_OUTPUT, LEFT_BEHIND_OUTPUT].map(|path| RunOutput { path: path.into(), optional: true });
-    let mut options = RunOptions::default();
-    options.uploads =
-        ["one", "two"].map(|path| Upload { path: path.into(), to: "s3://b/".into(), optional: true }).into();
-    options.checkpoint = Some(RunCheckpoint { path: "saved".into(), every_ms: 1 });
+    let options = RunOptions {
+        uploads: ["one", "two"].map(|path| Upload { path: path.into(), to: "s3://b/".into(), optional: true }).into(),
+        checkpoint: Some(RunCheckpoint { path: "saved".into(), every_ms: 1 }),
+        ..Default::default()
+    };
     let mut ending = Ending::new(work.path().into(), archives.path().into(), wanted.into(), &options);
     shell("echo input | tee train.py > notes");
     ending.record_inputs();
@@ -170,9 +171,11 @@ fn after_earlier_results(script: &str, has_failed: bool) -> (Vec<String>, Vec<(S
 
     let declared = ["metrics.json", "model/", "*.csv", "saved/", REPORT_OUTPUT];
     let wanted = declared.map(|path| RunOutput { path: path.into(), optional: false });
-    let mut options = RunOptions::default();
-    options.archives = vec![RunArchive { input: "part".into(), into: ".".into() }];
-    options.checkpoint = Some(RunCheckpoint { path: "saved".into(), every_ms: 1 });
+    let options = RunOptions {
+        archives: vec![RunArchive { input: "part".into(), into: ".".into() }],
+        checkpoint: Some(RunCheckpoint { path: "saved".into(), every_ms: 1 }),
+        ..Default::default()
+    };
     let mut ending = Ending::new(work.path().into(), archives.path().into(), wanted.into(), &options);
 
     shell("mkdir model saved; touch -d yesterday metrics.json model/config model/old a.csv saved/state model");

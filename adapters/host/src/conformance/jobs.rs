@@ -145,8 +145,10 @@ impl Suite<'_> {
             "set -e; test ! -e .causeway/0.tar; test -x in/tool; test -d in/empty; test -L in/link; \
             echo changed > in/new; cp -R in out; cat in/link > b.json",
         );
-        let mut options = RunOptions::default();
-        options.archives = vec![RunArchive { input: path.clone(), into: "in".to_owned() }];
+        let options = RunOptions {
+            archives: vec![RunArchive { input: path.clone(), into: "in".to_owned() }],
+            ..Default::default()
+        };
         request.inputs = vec![RunInput { path, source, digest: ContentDigest::of(&packed), executable: false }];
         request.outputs = ["out/", "*.json"].map(|path| RunOutput { path: path.to_owned(), optional: false }).into();
         let Some(key) = self.submit_job(JobFeatures::FOLDERS, request, options).await? else { return Ok(()) };
@@ -181,8 +183,10 @@ impl Suite<'_> {
     }
 
     pub(super) async fn checkpoints_are_saved_periodically_and_at_termination(&self) -> Outcome {
-        let mut options = RunOptions::default();
-        options.checkpoint = Some(RunCheckpoint { path: "state".to_owned(), every_ms: 200 });
+        let options = RunOptions {
+            checkpoint: Some(RunCheckpoint { path: "state".to_owned(), every_ms: 200 }),
+            ..Default::default()
+        };
         let request = self.script(
             "trap 'echo last > state/step; exit 1' TERM; mkdir -p state; echo first > state/step; \
             while :; do sleep 0.1; done",
@@ -210,8 +214,7 @@ impl Suite<'_> {
             format!("(trap 'sleep {seconds}; echo saved; exit' TERM; echo ready; while :; do sleep 0.1; done) & wait");
         // On a busy machine, the first limit may pass before the trap is set.
         for max_runtime_ms in [1000, 8000] {
-            let mut options = RunOptions::default();
-            options.grace_ms = Some(30_000);
+            let options = RunOptions { grace_ms: Some(30_000), ..Default::default() };
             let request = RunRequest { max_runtime_ms, ..self.script(&script) };
             let Some(key) = self.submit_job(JobFeatures::GRACE_PERIOD, request, options).await? else { return Ok(()) };
             self.ends_with(key, ReasonCode::TimeLimit).await?;
@@ -226,8 +229,7 @@ impl Suite<'_> {
 
     pub(super) async fn a_cancelled_command_is_killed_after_its_grace_period(&self) -> Outcome {
         const GRACE_MS: u64 = 2000;
-        let mut options = RunOptions::default();
-        options.grace_ms = Some(GRACE_MS);
+        let options = RunOptions { grace_ms: Some(GRACE_MS), ..Default::default() };
         let script = "trap 'echo signalled' TERM; echo ready; while :; do sleep 0.1; done";
         let request = RunRequest { max_runtime_ms: 600_000, ..self.script(script) };
         let Some(key) = self.submit_job(JobFeatures::GRACE_PERIOD, request, options).await? else { return Ok(()) };

@@ -433,10 +433,12 @@ impl Adapter for SlurmAdapter {
             let of = |origin| self.nodes.job_limits(&cluster, &pool.name, &self.site.options(&pool.name, origin));
             let loosest =
                 self.site.origins.keys().map(|name| of(Some(name.as_str()))).fold(of(None), JobLimits::looser);
-            let mut limits = PoolLimits::default();
-            limits.runtime_ms_max = loosest.minutes.map(|minutes| minutes.saturating_mul(60_000));
-            limits.ranks_max = loosest.nodes.and_then(|nodes| nodes.try_into().ok());
-            limits.needs_command = true;
+            let mut limits = PoolLimits {
+                runtime_ms_max: loosest.minutes.map(|minutes| minutes.saturating_mul(60_000)),
+                ranks_max: loosest.nodes.and_then(|nodes| nodes.try_into().ok()),
+                needs_command: true,
+                ..Default::default()
+            };
             for server in cluster.servers.values().filter(|server| server.pool == pool.name) {
                 gres::allow_amounts(&mut limits, server);
             }

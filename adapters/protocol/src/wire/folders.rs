@@ -51,9 +51,9 @@ impl TryFrom<proto::FolderParts> for FolderParts {
                 executable: input.executable,
             })
         };
-        let mut parts = Self::default();
-        parts.files = list("parts.files", wire.files, input)?;
-        parts.archives = list("parts.archives", wire.archives, input)?;
-        Ok(parts)
+        Ok(Self {
+            files: list("parts.files", wire.files, input)?,
+            archives: list("parts.archives", wire.archives, input)?,
+        })
     }
 }

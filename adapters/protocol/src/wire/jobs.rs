@@ -81,12 +81,14 @@ impl TryFrom<proto::JobOptions> for RunOptions {
         };
         let archive = |proto::Archive { input, into }| RunArchive { input, into };
         let checkpoint = |proto::CheckpointFolder { path, every_ms }| RunCheckpoint { path, every_ms };
-        let mut options = Self::default();
-        options.grace_ms = wire.grace_ms;
-        options.archives = wire.archives.into_iter().map(archive).collect();
-        options.downloads = list("downloads", wire.downloads, download)?;
-        options.uploads = list("uploads", wire.uploads, upload)?;
-        options.checkpoint = wire.checkpoint.map(checkpoint);
+        let mut options = Self {
+            grace_ms: wire.grace_ms,
+            archives: wire.archives.into_iter().map(archive).collect(),
+            downloads: list("downloads", wire.downloads, download)?,
+            uploads: list("uploads", wire.uploads, upload)?,
+            checkpoint: wire.checkpoint.map(checkpoint),
+            ..Default::default()
+        };
         options.secrets.env = concealed(wire.secret_env);
         options.secrets.storage = concealed(wire.secret_storage);
         options.secrets.registry = wire.secret_registry.map(Secret::new);
@@ -124,16 +126,17 @@ impl From<PoolLimits> for proto::PoolLimits {
 
 impl From<proto::PoolLimits> for PoolLimits {
     fn from(wire: proto::PoolLimits) -> Self {
-        let mut limits = Self::default();
-        limits.runtime_ms_max = wire.runtime_ms_max;
-        limits.ranks_max = wire.ranks_max;
-        limits.needs_command = wire.needs_command;
-        limits.chip_amounts = wire
-            .chip_amounts
-            .into_iter()
-            .map(|(class, amounts)| (class, amounts.milli.into_iter().collect()))
-            .collect();
-        limits
+        Self {
+            runtime_ms_max: wire.runtime_ms_max,
+            ranks_max: wire.ranks_max,
+            needs_command: wire.needs_command,
+            chip_amounts: wire
+                .chip_amounts
+                .into_iter()
+                .map(|(class, amounts)| (class, amounts.milli.into_iter().collect()))
+                .collect(),
+            ..Default::default()
+        }
     }
 }
 

@@ -154,9 +154,11 @@ async fn the_last_checkpoint_precedes_the_uploads(machine: Machine) {
     }
     let key = wanted.key;
 
-    let mut options = RunOptions::default();
-    options.checkpoint = Some(RunCheckpoint { path: "ckpt".to_owned(), every_ms: 3_600_000 });
-    options.uploads = vec![Upload { path: "model".to_owned(), to: "s3://b/".to_owned(), optional: false }];
+    let options = RunOptions {
+        checkpoint: Some(RunCheckpoint { path: "ckpt".to_owned(), every_ms: 3_600_000 }),
+        uploads: vec![Upload { path: "model".to_owned(), to: "s3://b/".to_owned(), optional: false }],
+        ..Default::default()
+    };
     let adapter = machine.open(Network::Host, |_| {}).await;
     adapter.submit_job(wanted, options).await.unwrap();
 

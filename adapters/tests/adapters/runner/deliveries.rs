@@ -50,8 +50,10 @@ async fn a_rank_that_lags_by_a_whole_save_delivers_the_same_one_as_the_others() 
         dir.path().display()
     ));
     asked.env.insert(CHUNKS_VARIABLE.to_owned(), "run".to_owned());
-    let mut options = RunOptions::default();
-    options.checkpoint = Some(RunCheckpoint { path: "state".to_owned(), every_ms: 1_000 });
+    let options = RunOptions {
+        checkpoint: Some(RunCheckpoint { path: "state".to_owned(), every_ms: 1_000 }),
+        ..Default::default()
+    };
     gateway.accept_job(OWNER, &asked, &options).unwrap();
 
     let key = asked.key;

@@ -90,8 +90,7 @@ async fn the_grace_period_starts_before_slurms_time_limit() {
     let mut asked = request(&["sh", "-c", "trap 'sleep 5; echo saved; exit' TERM; while :; do sleep 1; done"]);
     asked.env.insert(GRACE_VARIABLE.to_owned(), "30000".to_owned());
     (asked.max_runtime_ms, asked.freeze_on_lapse) = (300_000, false);
-    let mut options = RunOptions::default();
-    options.grace_ms = Some(30_000);
+    let options = RunOptions { grace_ms: Some(30_000), ..Default::default() };
     lab.adapter.submit_job(asked.clone(), options).await.expect("submitted");
     assert_eq!(end(&lab, asked.key).await.reason.map(|why| why.code), Some(ReasonCode::TimeLimit));
     assert_eq!(stdout(&lab, asked.key).await, "saved");
@@ -113,8 +112,10 @@ async fn a_long_run_with_a_checkpoint_starts_before_the_maintenance_and_avoids_i
         let mut asked = request(&["sh", "-c", "echo $SLURMD_NODENAME"]);
         asked.max_runtime_ms = 14 * 24 * HOUR_MS;
         asked.env.insert(AVOID_HOSTS_VARIABLE.to_owned(), format!("{bad},unknown"));
-        let mut options = RunOptions::default();
-        options.checkpoint = Some(RunCheckpoint { path: "state".to_owned(), every_ms: HOUR_MS });
+        let options = RunOptions {
+            checkpoint: Some(RunCheckpoint { path: "state".to_owned(), every_ms: HOUR_MS }),
+            ..Default::default()
+        };
 
         lab.adapter.submit_job(asked.clone(), options).await.expect("submitted");
         assert_eq!(end(&lab, asked.key).await.reason, None);

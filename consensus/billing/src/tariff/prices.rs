@@ -82,13 +82,13 @@ impl Stated {
     }
 
     pub fn class_price(&self) -> ClassPrice {
-        let mut price = ClassPrice::default();
-        price.cpu_core_hour_micro = self.get(Item::Core);
-        price.memory_gib_hour_micro = self.get(Item::Memory);
-        price.chip_hour_micro = self.get(Item::Chip);
-        price.server_hour_micro = self.get(Item::Server);
-        price.storage_tib_hour_micro = self.get(Item::Storage);
-        price
+        ClassPrice {
+            cpu_core_hour_micro: self.get(Item::Core),
+            memory_gib_hour_micro: self.get(Item::Memory),
+            chip_hour_micro: self.get(Item::Chip),
+            server_hour_micro: self.get(Item::Server),
+            storage_tib_hour_micro: self.get(Item::Storage),
+        }
     }
 }
 

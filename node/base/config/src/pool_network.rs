@@ -26,8 +26,7 @@ impl Config {
 
     /// Builds the `local` backend's further settings.
     pub fn local_options(&self) -> LocalOptions {
-        let mut options = LocalOptions::default();
-        options.networks = self.pool_networks();
+        let mut options = LocalOptions { networks: self.pool_networks(), ..Default::default() };
         let (vault, vault_key) = self.vault_files();
         options.hidden_paths = vec![self.data.dir.clone(), self.keys_dir(), vault, vault_key];
         let local = &self.adapters.local;

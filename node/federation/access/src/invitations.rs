@@ -111,8 +111,7 @@ impl Directory {
 
 impl Access {
     fn invitation_view(&self, id: &str, invitation: &Invitation) -> ProjectInvitation {
-        let mut view = ProjectInvitation::default();
-        view.id = id.to_owned();
+        let mut view = ProjectInvitation { id: id.to_owned(), ..Default::default() };
         view.project.clone_from(&invitation.project);
         view.role.clone_from(&invitation.role);
         view.note.clone_from(&invitation.note);
@@ -237,8 +236,7 @@ mod tests {
     #[tokio::test]
     async fn an_expired_invitation_is_refused_and_then_removed() {
         let (access, root) = (Access::open("beijing", None).expect("in memory"), Caller::operator());
-        let mut request = NewProjectInvitation::default();
-        request.project = "default".to_owned();
+        let request = NewProjectInvitation { project: "default".to_owned(), ..Default::default() };
         let (code, view) = access.invite(&root, request.clone()).await.expect("created");
         assert!(access.inspect_invitation(&code).expect("usable").creates_account);
         let expired = Invitation { expires: now(), ..access.read().invitations[&view.id].clone() };

@@ -104,8 +104,7 @@ fn path(service: &str, rest: &str) -> String {
 }
 
 async fn create(arguments: CreateArgs, context: &Context, client: &Client) -> Result<(), CliError> {
-    let mut new = NewServiceKey::default();
-    new.name = arguments.name;
+    let mut new = NewServiceKey { name: arguments.name, ..Default::default() };
     new.limits.requests_per_minute = arguments.requests_per_minute;
     new.limits.tokens_per_minute = arguments.tokens_per_minute;
     new.limits.tokens_per_day = arguments.tokens_per_day;

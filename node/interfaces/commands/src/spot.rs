@@ -137,8 +137,7 @@ async fn add_points(file: &str, path: &str, context: &Context, client: &Client) 
         let current = client.get_as::<SeriesView>(path, Vec::new()).await?;
         content.check_currency(&current.currency).map_err(invalid)?;
     }
-    let mut request = AddPoints::default();
-    request.points = content.points();
+    let request = AddPoints { points: content.points() };
     let series = client.post_as::<SeriesView>(path, &request).await?;
     for warning in content.warnings(&series) {
         context.output.say(format!("warning: {file}: {warning}"));

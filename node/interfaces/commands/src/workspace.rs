@@ -205,8 +205,7 @@ pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, C
             context.output.one(&stop(context, &client, &name).await?.json, COLUMNS, "name")?
         }
         WorkspaceCommand::Start { name, no_gpus, detach } => {
-            let mut options = StartWorkspace::default();
-            options.without_chips = no_gpus;
+            let options = StartWorkspace { without_chips: no_gpus };
             let started = client.post_as(&path(&name, "/start"), &options).await?;
             show_started(context, &client, started, detach).await?;
         }
@@ -223,10 +222,7 @@ pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, C
 
 async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Result<(), CliError> {
     let CreateArgs { name, size, spec: SpecArgs { file, work, idle }, pool, detach, dry_run } = arguments;
-    let mut new = NewWorkspace::default();
-    new.name = name;
-    new.size_bytes = size;
-    new.pool = pool;
+    let mut new = NewWorkspace { name, size_bytes: size, pool, ..Default::default() };
     new.spec.idle_after_s = idle;
 
     // One region only places the home, which may move later.
@@ -277,8 +273,7 @@ async fn extend(context: &Context, client: &Client, name: &str, by_s: u64) -> Re
         crate::task::purchase::announce_extension(client, &context.output, task, by_s).await;
     }
 
-    let mut wanted = ExtendWorkspace::default();
-    wanted.by_s = by_s;
+    let wanted = ExtendWorkspace { by_s };
     let route = path(name, "/extend");
     let key = new_key(None);
     let extra = || Extra { headers: vec![("idempotency-key", key.clone())], ..Extra::json(&wanted) };
@@ -300,9 +295,10 @@ async fn update(context: &Context, client: &Client, arguments: UpdateArgs) -> Re
         let replace = || client.call_as(Method::PUT, &route, Extra::json(&document));
         workspace = match replace().await {
             Err(CliError::Problem(problem)) if restart && problem.code == Code::Conflict.text() => {
-                let mut options = StartWorkspace::default();
-                options.without_chips =
-                    workspace.without_chips && document.get("resources") == workspace.document.get("resources");
+                let options = StartWorkspace {
+                    without_chips: workspace.without_chips
+                        && document.get("resources") == workspace.document.get("resources"),
+                };
                 restart_options = Some(options);
 
                 stop(context, client, &name).await?;

@@ -74,12 +74,14 @@ impl Datasets {
         let price = self.parts.negotiation.inspect(price).await.map_err(failed)?;
         let Some((gib_micro, currency)) = price else { return Ok(None) };
 
-        let mut period = RentalPeriod::default();
-        period.number = 1;
-        period.pool = pool.to_owned();
-        period.size_bytes = size_bytes;
-        period.egress_gib_micro = gib_micro;
-        period.currency = currency;
+        let period = RentalPeriod {
+            number: 1,
+            pool: pool.to_owned(),
+            size_bytes,
+            egress_gib_micro: gib_micro,
+            currency,
+            ..Default::default()
+        };
         Ok(Some(period))
     }
 

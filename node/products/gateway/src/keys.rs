@@ -245,8 +245,7 @@ mod tests {
     use super::*;
 
     fn key(limits: &str, now: Instant) -> Key {
-        let mut view = ServiceKeyView::default();
-        view.limits = serde_json::from_str(limits).unwrap();
+        let view = ServiceKeyView { limits: serde_json::from_str(limits).unwrap(), ..Default::default() };
         Key::new("default/qwen".to_owned(), &view, now)
     }
 

@@ -208,8 +208,7 @@ impl Rent {
     }
 
     fn for_billing(&self, period: &Period, place: &Place) -> RentalPeriod {
-        let mut rental = RentalPeriod::default();
-        rental.number = period.number;
+        let mut rental = RentalPeriod { number: period.number, ..Default::default() };
         rental.pool.clone_from(&place.pool);
         rental.machine = Some(RentedCapacity { class: place.class.clone(), quantity: period.rate.quantity });
         rental.price_hour_micro = period.rate.price_hour_micro;

@@ -190,10 +190,12 @@ impl Workspaces {
 
     pub(crate) fn view(&self, key: &Key, row: Row) -> Result<WorkspaceView, ApiError> {
         let task = self.task_of(&row)?;
-        let mut view = WorkspaceView::default();
-        view.state = state_of(task.as_ref());
-        view.detail = if row.was_idle { Some("it was idle".to_owned()) } else { task.as_ref().and_then(detail_of) };
-        view.restarts_for_s = row.renewal.as_ref().map(|renewal| renewal.for_ms / 1000);
+        let mut view = WorkspaceView {
+            state: state_of(task.as_ref()),
+            detail: if row.was_idle { Some("it was idle".to_owned()) } else { task.as_ref().and_then(detail_of) },
+            restarts_for_s: row.renewal.as_ref().map(|renewal| renewal.for_ms / 1000),
+            ..Default::default()
+        };
 
         if row.submission.is_some() || (row.renewal.is_some() && task.as_ref().is_some_and(limit::is_at_limit)) {
             view.state = WorkspaceState::Starting;

@@ -180,8 +180,8 @@ impl ArtifactStore {
 
     /// The store's size and, if it takes no new work or results wait for space, the cause. Blocking.
     pub fn status(&self) -> StorageView {
-        let mut view = StorageView::default();
-        view.full = self.check_room(1).err().map(|error| error.to_string());
+        let mut view =
+            StorageView { full: self.check_room(1).err().map(|error| error.to_string()), ..Default::default() };
         (view.used_bytes, view.limit_bytes) = (self.totals().1, self.total_bytes_max());
         view.free_bytes = self.inner.ledger.free_bytes().unwrap_or(0);
         let mut refusals = self.inner.refusals.lock();

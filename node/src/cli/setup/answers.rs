@@ -172,8 +172,7 @@ impl Answers {
 }
 
 fn detect_chips() -> std::io::Result<Option<(String, u64)>> {
-    let mut options = AcceleratorOptions::default();
-    options.detect = true;
+    let options = AcceleratorOptions { detect: true, ..Default::default() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let chips = runtime.block_on(options.offered());
     runtime.shutdown_background();

@@ -46,9 +46,10 @@ impl Stream {
             digest: ContentDigest::of(content),
             executable: false,
         };
-        let mut folder = FolderParts::default();
-        folder.files = files.iter().map(describe).collect();
-        folder.archives = archives.iter().map(describe).collect();
+        let folder = FolderParts {
+            files: files.iter().map(describe).collect(),
+            archives: archives.iter().map(describe).collect(),
+        };
 
         let contents: Vec<Vec<u8>> = files.into_iter().chain(archives).map(|(_, content)| content).collect();
         let lengths: Vec<u64> = contents.iter().map(|content| content.len() as u64).collect();

@@ -96,8 +96,7 @@ impl Adapter for StandIn {
         for class in &self.pool.classes {
             let Some(model) = &class.chip else { continue };
             for number in 0..class.per_server.chip_milli / 1000 {
-                let mut chip = ChipReport::default();
-                chip.id = number.to_string();
+                let mut chip = ChipReport { id: number.to_string(), ..Default::default() };
                 chip.model.clone_from(&model.model);
                 report.chips.push(chip);
             }

@@ -26,13 +26,7 @@ fn a_restored_step_that_a_rank_has_changed_does_not_make_its_next_ones_look_unfi
 }
 
 fn reports(saves: [u64; 2], is_behind: bool) -> [RankCheckpoint; 2] {
-    saves.map(|saves| {
-        let mut report = RankCheckpoint::default();
-        report.sequence = saves;
-        report.saves = saves;
-        report.is_behind = is_behind;
-        report
-    })
+    saves.map(|saves| RankCheckpoint { sequence: saves, saves, is_behind, ..Default::default() })
 }
 
 /// Whether a checkpoint is made of two ranks that have packed `saves` times, and last packed `steps`.

@@ -82,8 +82,7 @@ fn start(store: Option<&Store>, variable: &str) -> Server {
     }
 
     let checkpoint = RunCheckpoint { path: ".".to_owned(), every_ms: 1000 };
-    let mut options = RunOptions::default();
-    options.checkpoint = Some(checkpoint.clone());
+    let options = RunOptions { checkpoint: Some(checkpoint.clone()), ..Default::default() };
     let selection = Selection::of_run(&options, Some(&variable.to_owned())).unwrap();
     selection.as_ref().unwrap().prepare(&work, &spools).unwrap();
 

@@ -77,8 +77,10 @@ impl Elastic {
             }
             let Some(class) = self.plugins().workers().vacant_class(name) else { continue };
             let booting = pool.machines.iter().filter(|(_, machine)| machine.is_booting());
-            let mut growth = Growth::default();
-            growth.booting = booting.map(|(worker, _)| slot_of(worker).map(|(_, server)| *server)).collect();
+            let mut growth = Growth {
+                booting: booting.map(|(worker, _)| slot_of(worker).map(|(_, server)| *server)).collect(),
+                ..Default::default()
+            };
             (growth.headroom, growth.lead_ms, growth.ready_in_ms) =
                 (pool.headroom(now_ms), pool.expected_lead_ms(), pool.ready_in_ms(now_ms));
             growths.insert((name.clone(), class.clone()), growth);

@@ -141,8 +141,7 @@ impl Hosts {
         };
 
         let until_ended = async {
-            let mut request = HostRequest::default();
-            request.start_check = !report().is_checking;
+            let request = HostRequest { start_check: !report().is_checking, ..Default::default() };
             self.poll(machine, request).await?;
 
             while report().is_checking {

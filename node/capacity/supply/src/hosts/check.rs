@@ -45,8 +45,10 @@ impl Hosts {
     /// check, or if another run still has chips there.
     async fn run_check(&self, machine: &Machine) {
         let began = Instant::now();
-        let mut request = HostRequest::default();
-        request.start_check = self.table.with(&machine.name, |host| host.next_check_at.is_none_or(|at| at <= began));
+        let mut request = HostRequest {
+            start_check: self.table.with(&machine.name, |host| host.next_check_at.is_none_or(|at| at <= began)),
+            ..Default::default()
+        };
 
         let mut has_run = false;
         while began.elapsed() < WAIT_MAX {

@@ -144,9 +144,8 @@ mod tests {
 
     #[test]
     fn a_workers_new_chip_is_unknown_until_its_class_counts_it() {
-        let mut chip = adapter_contract::host::ChipReport::default();
-        chip.id = "0".to_owned();
-        chip.model = "M".to_owned();
+        let chip =
+            adapter_contract::host::ChipReport { id: "0".to_owned(), model: "M".to_owned(), ..Default::default() };
         let mut report = adapter_contract::host::HostReport::default();
         report.chips.push(chip);
 

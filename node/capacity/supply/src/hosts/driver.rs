@@ -101,8 +101,7 @@ impl Driver {
                     self.show_outage(hosts, machine, lease).await?;
                 }
             }
-            let mut request = HostRequest::default();
-            request.is_collecting = !active.is_empty();
+            let mut request = HostRequest { is_collecting: !active.is_empty(), ..Default::default() };
             if machine.server.is_none() {
                 self.busy_at = request.is_collecting.then(Instant::now).or(self.busy_at);
                 request.is_collecting |= !ended.is_empty() && self.busy_at.is_some_and(|at| at.elapsed() < FETCH_TIME);

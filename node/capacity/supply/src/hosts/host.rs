@@ -358,9 +358,11 @@ mod tests {
         let mut host = Host::default();
 
         for (is_checking, has_failed) in [(true, false), (false, true), (true, true), (false, false)] {
-            let mut report = HostReport::default();
-            report.is_checking = is_checking;
-            report.check = has_failed.then(|| Severity::Transient.because("bad"));
+            let report = HostReport {
+                is_checking,
+                check: has_failed.then(|| Severity::Transient.because("bad")),
+                ..Default::default()
+            };
             host.apply(report);
             host.set_unready(None);
 
@@ -374,8 +376,7 @@ mod tests {
     #[test]
     fn a_failed_periodic_check_quarantines_until_it_passes_and_the_host_is_returned() {
         let mut host = Host::default();
-        let mut failed = HostReport::default();
-        failed.check = Some(Severity::Broken.because("bad memory"));
+        let failed = HostReport { check: Some(Severity::Broken.because("bad memory")), ..Default::default() };
 
         host.apply(failed);
         assert_eq!(host.put_back(None), Err("bad memory".to_owned()));

@@ -106,10 +106,12 @@ impl Plugins {
         let mut software = self.pool_software();
         let seen = lock(&self.seen);
         let details = modes.into_iter().map(|(pool, mode)| {
-            let mut details = PoolDetails::default();
-            details.access_mode = mode.name().into();
-            details.closed_classes = stored.restrictions.closed_classes.get(&pool).cloned().unwrap_or_default();
-            details.requires_chips = self.requires_chips(&pool);
+            let mut details = PoolDetails {
+                access_mode: mode.name().into(),
+                closed_classes: stored.restrictions.closed_classes.get(&pool).cloned().unwrap_or_default(),
+                requires_chips: self.requires_chips(&pool),
+                ..Default::default()
+            };
             let limits = seen.limits.get("local").and_then(|pools| pools.get(&pool));
             details.declared_chips = limits.map(|limits| limits.declared_chips.clone()).unwrap_or_default();
             details.spot = self.market.spot_terms(&pool);

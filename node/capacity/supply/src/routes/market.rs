@@ -89,8 +89,7 @@ fn hour_text(hour: u64) -> String {
 }
 
 async fn view(pools: &PoolService, pool: String) -> Result<SeriesView, ApiError> {
-    let mut view = SeriesView::default();
-    view.currency = pools.own(&pool).await?.currency;
+    let mut view = SeriesView { currency: pools.own(&pool).await?.currency, ..Default::default() };
     let (known, coming) = pools.negotiation.inspect(move |machine| machine.series(&pool)).await?;
     (view.known_hours, view.last_known) = (known.len() as u32, known.keys().next_back().copied().map(hour_text));
     for (hour, values) in coming {

@@ -97,8 +97,7 @@ pub async fn run(arguments: HostArgs, context: &Context) -> Result<Exit, CliErro
             context.client()?.post_as(&part.name.path("/exclude"), &request).await?
         }
         HostCommand::Return(part) => {
-            let mut request = ReturnHost::default();
-            request.chip = part.chip;
+            let request = ReturnHost { chip: part.chip };
             context.client()?.post_as(&part.name.path("/return"), &request).await?
         }
     };

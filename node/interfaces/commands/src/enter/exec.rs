@@ -69,8 +69,7 @@ fn size() -> (u16, u16) {
 pub(super) async fn run(arguments: ExecArgs, context: &Context) -> Result<Exit, CliError> {
     let socket = Socket::open_when_started(context, &arguments.task, arguments.rank, "exec").await?;
     let is_interactive = io::stdin().is_terminal() && io::stdout().is_terminal() && !arguments.no_tty;
-    let mut start = Start::default();
-    start.command = arguments.command;
+    let mut start = Start { command: arguments.command, ..Default::default() };
     FrameCodec::default().encode(Frame::Start(start.clone()), &mut BytesMut::new())?;
     if is_interactive || arguments.tty {
         start.terminal = Some(std::env::var("TERM").unwrap_or_else(|_| "xterm".to_owned()));

@@ -24,8 +24,7 @@ pub async fn run(arguments: PoolExecArgs, context: &Context) -> Result<Exit, Cli
     let (client, path) = (context.client()?, format!("/v1/pools/{}/exec", encode(&arguments.pool)));
     let setting = match arguments.setting {
         Some(word) => {
-            let mut setting = PoolExec::default();
-            setting.allowed = word == "allow";
+            let setting = PoolExec { allowed: word == "allow" };
             client.call(Method::PUT, &path, Extra::json(&setting)).await?
         }
         None => client.get(&path, Vec::new()).await?,

@@ -75,8 +75,7 @@ async fn start_with(
     let name = &workspace.name;
     client.call(Method::PUT, &path(name, "/document"), Extra::json(document)).await?;
 
-    let mut options = StartWorkspace::default();
-    options.without_chips = workspace.without_chips;
+    let options = StartWorkspace { without_chips: workspace.without_chips };
     let starting = client.post_as(&path(name, "/start"), &options).await?;
     let started = wait(context, client, starting, WorkspaceState::Starting).await?;
 

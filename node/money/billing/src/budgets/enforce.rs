@@ -182,9 +182,11 @@ impl StoredBudgets {
 
     /// What new runs may use.
     fn funds_at(&self, snapshot: &Snapshot, projects: ByProject) -> Funds {
-        let mut funds = Funds::default();
-        funds.projects = projects;
-        funds.buyers = self.prepaid.buyer_funds(Some(snapshot), |key| total(&self.held(key)));
+        let mut funds = Funds {
+            projects,
+            buyers: self.prepaid.buyer_funds(Some(snapshot), |key| total(&self.held(key))),
+            ..Default::default()
+        };
         let budgeted = self.tasks.iter().filter(|(_, task)| task.budget.is_some());
         funds.spent_by_task = budgeted.map(|(id, task)| (*id, (task.spent_micro, true))).collect();
         for (run, task) in self.runs(snapshot) {

@@ -114,9 +114,7 @@ impl StoredBudgets {
 
     /// The negotiator's initial funds. Buyers with a credit limit wait for its first check.
     pub fn funds(&self) -> Funds {
-        let mut funds = Funds::default();
-        funds.buyers = self.prepaid.buyer_funds(None, |_| 0);
-        funds
+        Funds { buyers: self.prepaid.buyer_funds(None, |_| 0), ..Default::default() }
     }
 
     /// The allowances while spending is unknown.

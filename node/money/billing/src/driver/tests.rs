@@ -184,8 +184,7 @@ async fn a_countersignature_is_not_sent_before_its_sync() {
 async fn a_decision_is_not_acknowledged_before_its_sync() {
     let provider = Region::start(Node::start(&Network::default(), HOST).await);
     run_for(SECOND).await;
-    let mut period = RentalPeriod::default();
-    period.began_at = now();
+    let period = RentalPeriod { began_at: now(), ..Default::default() };
 
     provider.node.break_disk();
     let reported = provider.accounts.rent(RUN.task, Rental::To(HOME), vec![period]);

@@ -140,8 +140,7 @@ async fn a_purge_is_listed_until_an_absent_region_confirms_it() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_order_is_not_repeated() {
     let (network, home, host) = regions().await;
-    let mut settings = DatasetCacheSettings::default();
-    settings.guest_bytes_max = Some(1);
+    let settings = DatasetCacheSettings { guest_bytes_max: Some(1), ..Default::default() };
     host.datasets.clone().set_settings(settings).await.unwrap();
 
     home.put(NAME).await;

@@ -85,8 +85,7 @@ pub(crate) async fn launch(exec: RunStream, app: App, folder: &str) -> Result<La
 
 /// Runs a command, and returns its exit code and the beginning of its standard output.
 async fn capture(exec: RunStream, command: Vec<String>) -> io::Result<(u8, Vec<u8>)> {
-    let mut start = Start::default();
-    start.command = command;
+    let start = Start { command, ..Default::default() };
 
     let mut frames = Framed::new(exec, FrameCodec::default());
     frames.send(Frame::Start(start)).await?;

@@ -64,8 +64,10 @@ pub(super) async fn folder(
     let mut view = RunFolderView::default();
     (view.path, view.truncated) = (listing.path, listing.truncated);
     for entry in listing.entries {
-        let mut file = RunFileView::default();
-        file.modified_at = jiff::Timestamp::from_second(entry.modified_s).unwrap_or_default().to_string();
+        let mut file = RunFileView {
+            modified_at: jiff::Timestamp::from_second(entry.modified_s).unwrap_or_default().to_string(),
+            ..Default::default()
+        };
         (file.name, file.is_folder, file.size_bytes) = (entry.name, entry.is_folder, entry.size_bytes);
         view.entries.push(file);
     }

@@ -17,8 +17,7 @@ pub(super) async fn get_exec(
     Path(pool): Path<String>,
 ) -> Result<Json<PoolExec>, ApiError> {
     pools.inventory(&pool).await?;
-    let mut setting = PoolExec::default();
-    setting.allowed = provider.allows(&pool);
+    let setting = PoolExec { allowed: provider.allows(&pool) };
     Ok(Json(setting))
 }
 

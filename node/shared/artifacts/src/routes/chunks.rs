@@ -80,8 +80,7 @@ pub async fn begin_upload(
     let (digest, project) = (digest_of(&digest)?, creator.owner(&state, Permission::Submit)?.project.to_owned());
     let Query(query) = query?;
     if reusable_size(&state, &creator.caller, digest, &mut ReadBudget::default()).await?.is_some() {
-        let mut view = UploadView::default();
-        view.is_stored = true;
+        let view = UploadView { is_stored: true, ..Default::default() };
         return Ok(Json(view));
     }
 

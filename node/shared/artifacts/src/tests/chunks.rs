@@ -241,8 +241,7 @@ async fn a_transfer_resumes_after_a_torn_write() {
     let dir = tempfile::tempdir().unwrap();
     let (there, here, bytes) = (store(&dir, "there"), store(&dir, "here"), large());
     let digest = offer(&there, TASK, &bytes, &[HERE]).await;
-    let mut section = node_config::TransfersSection::default();
-    section.streams = 1;
+    let section = node_config::TransfersSection { streams: 1, ..Default::default() };
     here.set_transfers(section);
     let fetcher = Members::of(&[(THERE, &there)]).limiting(THERE, 12 << 20).fetcher(&here);
     let has_half = async {
@@ -284,8 +283,7 @@ async fn a_member_cannot_complete_the_partial_transfer_of_another() {
     let (there, third, here) = (store(&dir, "there"), store(&dir, "third"), store(&dir, "here"));
     let digest = offer(&third, TASK, &large(), &[HERE]).await;
     offer(&there, TASK, &large(), &[HERE]).await;
-    let mut section = node_config::TransfersSection::default();
-    section.streams = 1;
+    let section = node_config::TransfersSection { streams: 1, ..Default::default() };
     here.set_transfers(section);
     let fetcher = Members::of(&[(THERE, &there), (THIRD, &third)]).limiting(THIRD, 12 << 20).fetcher(&here);
     let has_begun = async {

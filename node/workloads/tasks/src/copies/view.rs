@@ -14,8 +14,7 @@ impl TaskService {
     pub(crate) async fn results_view(&self, id: TaskId) -> Result<ResultsView, ApiError> {
         self.get(id)?;
 
-        let mut view = ResultsView::default();
-        view.task = id.to_string();
+        let mut view = ResultsView { task: id.to_string(), ..Default::default() };
         if !self.parts.store.is_deleted(id) {
             self.fill_results_view(id, &mut view).await.map_err(internal)?;
         }

@@ -61,12 +61,12 @@ impl TaskService {
     }
 
     fn tier_view(&self, checkpoint: Checkpoint, region: MemberId) -> CheckpointTierView {
-        let mut view = CheckpointTierView::default();
-        view.sequence = checkpoint.sequence;
-        view.region = self.parts.members.region(region);
-        view.saved_at = rfc3339(checkpoint.at);
-        view.age_s = now_ms().saturating_sub(checkpoint.at.0) / 1000;
-        view
+        CheckpointTierView {
+            sequence: checkpoint.sequence,
+            region: self.parts.members.region(region),
+            saved_at: rfc3339(checkpoint.at),
+            age_s: now_ms().saturating_sub(checkpoint.at.0) / 1000,
+        }
     }
 
     /// Makes `spec` start from a checkpoint of the task of `project` that `name` stands for.

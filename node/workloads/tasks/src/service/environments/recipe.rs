@@ -257,8 +257,7 @@ impl Recipe {
             architecture: base.architecture,
             ..ResolvedEnvironment::default()
         };
-        let mut marker = Environment::default();
-        marker.resolved = Some(resolved);
+        let marker = Environment { resolved: Some(resolved), ..Default::default() };
         task.job.environment = Some(Box::new(marker));
         Ok(task)
     }

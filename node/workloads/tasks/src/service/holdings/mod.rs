@@ -195,8 +195,7 @@ impl TaskService {
             return Ok(());
         }
 
-        let mut deletion = Deletion::default();
-        deletion.with_inputs = options.with_inputs;
+        let deletion = Deletion { with_inputs: options.with_inputs, ..Default::default() };
         self.delete_results(&task, id, deletion, options.is_purge).map(drop)
     }
 }
