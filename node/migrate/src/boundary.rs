@@ -31,7 +31,6 @@ pub const RETIRED: Retired = Retired {
         ("/causeway/custody/1.0.0", StreamClass::Custody),
         ("/causeway/run_events/1.0.0", StreamClass::RunEvents),
         ("/causeway/logs/1.0.0", StreamClass::Logs),
-        ("/causeway/digests/1.0.0", StreamClass::Digests),
         ("/causeway/bulk/1.0.0", StreamClass::Bulk),
     ],
     refusal: "that region runs Causeway 0.6, and this one an earlier release; its runs continue, and this region's \

@@ -17,7 +17,6 @@ pub struct GossipRouter {
 impl GossipHandler for GossipRouter {
     fn on_gossip(&self, author: MemberId, topic: Topic, payload: Bytes) -> GossipVerdict {
         match topic {
-            Topic::Digests => GossipVerdict::Ignore,
             Topic::Registrations => self.registrations.on_registration(author, &payload),
             Topic::Votes => self.votes.on_vote(author, &payload),
         }

@@ -22,8 +22,6 @@ pub enum StreamClass {
     RunEvents,
     /// Live log lines of runs.
     Logs,
-    /// Requests for capacity digests that gossip may have missed.
-    Digests,
     /// Receipts and the verdicts on them.
     Billing,
     /// Artifacts and other large contents.
@@ -45,7 +43,7 @@ pub struct ClassLimits {
 
 impl StreamClass {
     /// All classes, in the order of their priority.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 10] = [
         Self::RaftControl,
         Self::RaftLog,
         Self::RaftSnapshot,
@@ -54,12 +52,11 @@ impl StreamClass {
         Self::Custody,
         Self::RunEvents,
         Self::Logs,
-        Self::Digests,
         Self::Billing,
         Self::Bulk,
     ];
     /// The classes that carry frames: all but `Bulk`.
-    pub(super) const FRAMED: [Self; 10] = [
+    pub(super) const FRAMED: [Self; 9] = [
         Self::RaftControl,
         Self::RaftLog,
         Self::RaftSnapshot,
@@ -68,7 +65,6 @@ impl StreamClass {
         Self::Custody,
         Self::RunEvents,
         Self::Logs,
-        Self::Digests,
         Self::Billing,
     ];
 
@@ -83,7 +79,6 @@ impl StreamClass {
             Self::Custody => "custody",
             Self::RunEvents => "run_events",
             Self::Logs => "logs",
-            Self::Digests => "digests",
             Self::Billing => "billing",
             Self::Bulk => "bulk",
         }
@@ -103,7 +98,6 @@ impl StreamClass {
             Self::Custody => (MIB, 16_384, 16 * MIB, 64),
             Self::RunEvents => (256 * KIB, 16_384, 16 * MIB, 4096),
             Self::Logs => (256 * KIB, 1024, 8 * MIB, 64),
-            Self::Digests => (4 * KIB, 16, 64 * KIB, 4),
             Self::Billing => (MIB, 256, 8 * MIB, 4),
             Self::Bulk => (64 * KIB, 0, 0, 16),
         };
@@ -120,7 +114,6 @@ impl StreamClass {
             Self::Custody => "/causeway/custody/2.0.0",
             Self::RunEvents => "/causeway/run_events/2.0.0",
             Self::Logs => "/causeway/logs/2.0.0",
-            Self::Digests => "/causeway/digests/2.0.0",
             Self::Billing => "/causeway/billing/1.0.0",
             Self::Bulk => "/causeway/bulk/2.0.0",
         })

@@ -29,8 +29,6 @@ pub(super) const VALIDATION_QUEUE_MAX: usize = 1024;
 const MESSAGE_OVERHEAD_BYTES: usize = 512;
 /// Members that may share one IP address (behind a NAT) without a colocation penalty.
 const COLOCATED_MAX: f64 = 64.0;
-/// Target mesh degree for the capacity digest topic.
-const DIGEST_NEIGHBOURS: usize = 3;
 /// Size of a message id in a control message: a peer id and a sequence number as text, and their framing.
 const MESSAGE_ID_BYTES: usize = 52 + 20 + 2;
 /// Maximum message ids in one IHAVE or IWANT. A receiver closes the stream on an oversized control message, and after
@@ -71,15 +69,6 @@ pub(super) fn behaviour(key: &identity::Keypair) -> Result<gossipsub::Behaviour,
     for topic in Topic::ALL {
         config.max_transmit_size_for_topic(topic.bytes_max() + MESSAGE_OVERHEAD_BYTES, ident(topic).hash());
     }
-    // An author publishes directly to all its peers, and each forwarded copy costs a signature check. Digests are
-    // frequent, each supersedes the last, and a silent author is polled. So half the usual mesh degree is enough to
-    // route around a broken link.
-    let digests = ident(Topic::Digests).hash();
-    config
-        .mesh_outbound_min_for_topic(1, digests.clone())
-        .mesh_n_low_for_topic(DIGEST_NEIGHBOURS - 1, digests.clone())
-        .mesh_n_for_topic(DIGEST_NEIGHBOURS, digests.clone())
-        .mesh_n_high_for_topic(2 * DIGEST_NEIGHBOURS, digests);
     // Keep gossipsub's default message id (author and sequence number), because two regions may publish the same
     // content.
     let config = config.build().map_err(|error| error.to_string())?;

@@ -5,31 +5,26 @@
 pub enum Topic {
     /// Signed registrations that wait for a quorum.
     Registrations,
-    /// Capacity digests of regions.
-    Digests,
     /// Members' votes on proposals.
     Votes,
 }
 
 impl Topic {
     /// All topics.
-    pub const ALL: [Self; 3] = [Self::Registrations, Self::Digests, Self::Votes];
+    pub const ALL: [Self; 2] = [Self::Registrations, Self::Votes];
 
     /// The topic's name on the wire.
     pub fn name(self) -> &'static str {
         match self {
             Self::Registrations => "/causeway/registrations/1.0.0",
-            Self::Digests => "/causeway/digests/2.0.0",
             Self::Votes => "/causeway/votes/1.0.0",
         }
     }
 
-    /// The largest payload in bytes: a registry command in its envelope; a digest (2 KiB) or a vote in
-    /// its envelope.
+    /// The largest payload in bytes: a registry command or a vote, in its envelope.
     pub const fn bytes_max(self) -> usize {
         match self {
             Self::Registrations => consensus_base::envelope::ENVELOPE_BYTES_MAX,
-            Self::Digests => (2 << 10) + 256,
             Self::Votes => consensus_registry::motion::VOTE_BYTES_MAX + 256,
         }
     }
@@ -56,7 +51,6 @@ impl From<Topic> for GossipTopic {
     fn from(topic: Topic) -> Self {
         let author_budget = match topic {
             Topic::Registrations => (20, 200),
-            Topic::Digests => (20, 100),
             Topic::Votes => (2, 64),
         };
         Self::new(topic.name(), topic.bytes_max(), author_budget)

@@ -69,9 +69,8 @@ impl Core {
 
     /// Whether `channel` has a handler, or may get an endpoint.
     pub fn serves(&self, channel: Channel) -> bool {
-        use StreamClass::{Billing, Digests, Logs, Registry};
-        matches!(channel.class(), Registry | Logs | Digests | Billing)
-            || self.handlers.frames.contains_key(&channel.class())
+        use StreamClass::{Billing, Logs, Registry};
+        matches!(channel.class(), Registry | Logs | Billing) || self.handlers.frames.contains_key(&channel.class())
     }
 
     fn endpoint(&self, matches: impl Fn(&Registration) -> bool) -> Option<Arc<Registration>> {

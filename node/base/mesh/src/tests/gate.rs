@@ -31,7 +31,7 @@ async fn a_non_member_can_use_only_the_join_protocol() {
         let (who, some) = (Bytes::from_static(b"who"), Duration::from_secs(1));
         let nothing = non_member.mesh.request(MemberId(1), StreamClass::Registry, who, some);
         assert!(within(nothing).await.is_err());
-        non_member.mesh.publish(Topic::Digests, Bytes::from_static(b"digest")).expect("queued");
+        non_member.mesh.publish(Topic::Registrations, Bytes::from_static(b"registration")).expect("queued");
         assert!(!member.mesh.is_connected(MemberId(2)));
         assert_eq!(member.mesh.stats().gossip_in, 0);
 

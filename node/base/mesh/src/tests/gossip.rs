@@ -107,8 +107,8 @@ async fn one_author_cannot_flood() {
         nodes[0].mesh.publish(Topic::Registrations, payload).expect("queued");
     }
     timing::until!(nodes[1].mesh.stats().gossip_over_budget > 0, "the surplus is dropped");
-    let large = Bytes::from(vec![0; Topic::Digests.bytes_max() + 1]);
-    let refused = nodes[0].mesh.publish(Topic::Digests, large);
+    let large = Bytes::from(vec![0; Topic::Registrations.bytes_max() + 1]);
+    let refused = nodes[0].mesh.publish(Topic::Registrations, large);
     assert!(matches!(refused, Err(MeshError::Publish { .. })), "{refused:?}");
 }
 
@@ -304,14 +304,14 @@ async fn forged_gossip_is_not_forwarded_and_lowers_the_senders_score() {
     }
 }
 
-/// Ten nodes, so that each has peers outside its digest mesh, to which it announces the ids of recent messages.
+/// Ten nodes, so that each has peers outside its gossip mesh, to which it announces the ids of recent messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_pair_still_exchanges_gossip_after_120_messages_a_second() {
     let mut nodes = ring(10, TCP).await;
     let publish = |nodes: &[Node], payload: &'static [u8]| {
         for node in nodes {
             // An overloaded machine may fill the queue.
-            let _ = node.mesh.publish(Topic::Digests, Bytes::from_static(payload));
+            let _ = node.mesh.publish(Topic::Registrations, Bytes::from_static(payload));
         }
     };
     let mut tick = tokio::time::interval(Duration::from_secs(1) / 12);
