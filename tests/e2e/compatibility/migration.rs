@@ -2,7 +2,7 @@
 
 mod upgrade;
 
-use super::Release;
+use super::{Release, archive};
 use consensus_store::Format;
 use e2e::ports::Port;
 use e2e::ring::{WAIT_TIMEOUT, binary, causeway, kill_runs_below};
@@ -29,9 +29,9 @@ impl ReleasedNode {
         // Runs have user ids of their own and must reach their folders.
         std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
 
-        let mut tar = Command::new("tar");
-        tar.args(["--exclude=clock.json", "--no-same-owner", "-xJf"]).arg(Release::last().file("data.tar.xz"));
-        assert!(tar.current_dir(folder.path()).status().unwrap().success());
+        archive::unpack(&Release::last().file("data.tar.xz"), folder.path());
+        // With a standby, it would wait for that node or for the registry's quorum before it starts.
+        std::fs::remove_dir_all(folder.path().join("ring/beijing/standby")).unwrap();
 
         let port = || Port::take().unwrap();
         Self { folder, process: None, gateway: port(), peers: [port(), port()] }

@@ -4,7 +4,7 @@
 
 use super::{old_program, start_upgraded};
 use crate::jobs::machines::Machine;
-use crate::money::billing::{agreed, balance, cli, receipt_where};
+use crate::money::billing::{agreed, balance, cli};
 use consensus_store::{RecordBatch, Records};
 use e2e::ports::Port;
 use e2e::ring::{
@@ -63,7 +63,13 @@ impl Federation {
         document["retry"] = json!({ "max_attempts": 1 });
         document["checkpoint"] = json!({ "path": "state", "every": "5s" });
 
-        let task = submit(&self.ring.client(0).unwrap(), &document, name).await.unwrap();
+        // The origin learns what the workers can do a little after they are ready.
+        let client = self.ring.client(0).unwrap();
+        let is_feasible =
+            async || client.post("/v1/plans", document.clone()).await.is_ok_and(|plan| plan["feasible"] == true);
+        self.ring.wait_until("the task can be placed", is_feasible).await;
+
+        let task = submit(&client, &document, name).await.unwrap();
         assert_eq!(task["durability"], "quorum", "{task}");
         let id = task["id"].as_str().unwrap().to_owned();
         self.ring.wait_for_output(0, &format!("task events {id}"), "saved checkpoint").await;
@@ -193,8 +199,8 @@ async fn a_cancellation_reaches_a_late_provider_and_a_new_task_waits_for_it() {
 
     let waiting = submit(&ring.client(0).unwrap(), &shell_task("new", "touch out", &["r1"]), "new").await.unwrap();
     cli(ring, 0, &["task", "cancel", &cancelled, "--yes"]);
-    receipt_where(ring, 1, &cancelled, |receipt| receipt["state"].as_str().is_some_and(|state| state != "interim"))
-        .await;
+    let exit = federation.folders(&cancelled)[0].with_file_name("exit.json");
+    ring.wait_until("the run has been stopped", || async { exit.exists() }).await;
     tokio::time::sleep(GAP).await;
 
     federation.upgrade(1).await;
