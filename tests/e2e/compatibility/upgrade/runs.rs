@@ -21,7 +21,7 @@ const OUTAGE_MS: u64 = 15_000;
 const GAP: Duration = Duration::from_millis(2 * OUTAGE_MS + 10_000);
 /// Counts until it finds the file `go`, saves its count, and returns the longest pause between two steps in seconds.
 const COUNTER: &str = "mkdir -p state; touch started; n=0; longest=0; last=$(date +%s); until [ -e go ]; do \
-    sleep 0.5; n=$((n + 1)); echo $n > state/step-$CAUSEWAY_RANK; now=$(date +%s); \
+    sleep 0.5; n=$((n + 1)); echo $n > state/shard-$CAUSEWAY_RANK; now=$(date +%s); \
     [ $((now - last)) -le $longest ] || longest=$((now - last)); last=$now; done; \
     [ ${CAUSEWAY_RANK:-0} != 0 ] || echo $longest > out";
 
@@ -94,7 +94,7 @@ impl Federation {
 
     /// The count of a task's first rank.
     fn step(&self, task: &str) -> Option<String> {
-        self.folders(task).iter().find_map(|work| std::fs::read_to_string(work.join("state/step-0")).ok())
+        self.folders(task).iter().find_map(|work| std::fs::read_to_string(work.join("state/shard-0")).ok())
     }
 
     async fn upgrade(&mut self, at: usize) {
