@@ -4,7 +4,7 @@
 
 use super::{old_program, start_upgraded};
 use crate::jobs::machines::Machine;
-use crate::money::billing::{agreed, balance, cli, receipt_where};
+use crate::money::billing::{agreed, balance, cli};
 use consensus_store::{RecordBatch, Records};
 use e2e::ports::Port;
 use e2e::ring::{
@@ -21,7 +21,7 @@ const OUTAGE_MS: u64 = 15_000;
 const GAP: Duration = Duration::from_millis(2 * OUTAGE_MS + 10_000);
 /// Counts until it finds the file `go`, saves its count, and returns the longest pause between two steps in seconds.
 const COUNTER: &str = "mkdir -p state; touch started; n=0; longest=0; last=$(date +%s); until [ -e go ]; do \
-    sleep 0.5; n=$((n + 1)); echo $n > state/step-$CAUSEWAY_RANK; now=$(date +%s); \
+    sleep 0.5; n=$((n + 1)); echo $n > state/shard-$CAUSEWAY_RANK; now=$(date +%s); \
     [ $((now - last)) -le $longest ] || longest=$((now - last)); last=$now; done; \
     [ ${CAUSEWAY_RANK:-0} != 0 ] || echo $longest > out";
 
@@ -63,7 +63,13 @@ impl Federation {
         document["retry"] = json!({ "max_attempts": 1 });
         document["checkpoint"] = json!({ "path": "state", "every": "5s" });
 
-        let task = submit(&self.ring.client(0).unwrap(), &document, name).await.unwrap();
+        // The origin learns what the workers can do a little after they are ready.
+        let client = self.ring.client(0).unwrap();
+        let is_feasible =
+            async || client.post("/v1/plans", document.clone()).await.is_ok_and(|plan| plan["feasible"] == true);
+        self.ring.wait_until("the task can be placed", is_feasible).await;
+
+        let task = submit(&client, &document, name).await.unwrap();
         assert_eq!(task["durability"], "quorum", "{task}");
         let id = task["id"].as_str().unwrap().to_owned();
         self.ring.wait_for_output(0, &format!("task events {id}"), "saved checkpoint").await;
@@ -88,7 +94,7 @@ impl Federation {
 
     /// The count of a task's first rank.
     fn step(&self, task: &str) -> Option<String> {
-        self.folders(task).iter().find_map(|work| std::fs::read_to_string(work.join("state/step-0")).ok())
+        self.folders(task).iter().find_map(|work| std::fs::read_to_string(work.join("state/shard-0")).ok())
     }
 
     async fn upgrade(&mut self, at: usize) {
@@ -193,8 +199,8 @@ async fn a_cancellation_reaches_a_late_provider_and_a_new_task_waits_for_it() {
 
     let waiting = submit(&ring.client(0).unwrap(), &shell_task("new", "touch out", &["r1"]), "new").await.unwrap();
     cli(ring, 0, &["task", "cancel", &cancelled, "--yes"]);
-    receipt_where(ring, 1, &cancelled, |receipt| receipt["state"].as_str().is_some_and(|state| state != "interim"))
-        .await;
+    let exit = federation.folders(&cancelled)[0].with_file_name("exit.json");
+    ring.wait_until("the run has been stopped", || async { exit.exists() }).await;
     tokio::time::sleep(GAP).await;
 
     federation.upgrade(1).await;
