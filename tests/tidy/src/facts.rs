@@ -20,7 +20,7 @@ const MARKS: &[&str] = &[
     "STREAMED_OUTPUT_VARIABLE",
 ];
 /// The conversions for earlier releases, which may read them.
-const COMPAT: &[&str] = &["consensus/core/src/admission/compat.rs", "adapters/contract/src/role/compat.rs"];
+const COMPAT: &[&str] = &["consensus/core/src/admission/inferred.rs", "adapters/contract/src/role/compat.rs"];
 /// The files that write them into documents.
 const WRITERS: &[&str] = &[
     "node/products/services/src/task.rs",

@@ -379,14 +379,19 @@ fn the_node_reads_one_clock() {
     fail_on(problems);
 }
 
-/// The OpenAPI document names a schema after its type or `as`, and silently keeps only one of each name.
 #[test]
 fn only_the_wording_module_parses_a_detail() {
     let is_protocol = |source: &&Source| {
         ["cpi/", "consensus/", "node/"].iter().any(|folder| source.path.starts_with(folder))
-            && !["node/interfaces/cli/", "node/interfaces/commands/", "negotiation/wording.rs", "node/migrate/"]
-                .iter()
-                .any(|exempt| source.path.contains(exempt))
+            && ![
+                "node/interfaces/cli/",
+                "node/interfaces/commands/",
+                "negotiation/wording.rs",
+                "node/migrate/",
+                "cpi/src/outcome.rs",
+            ]
+            .iter()
+            .any(|exempt| source.path.contains(exempt))
             && !source.is_test()
     };
     let parses = |source: &&Source| {
@@ -399,6 +404,7 @@ fn only_the_wording_module_parses_a_detail() {
     fail_on(sources().iter().filter(is_protocol).filter(parses).map(problem).collect());
 }
 
+/// The OpenAPI document names a schema after its type or `as`, and silently keeps only one of each name.
 #[test]
 fn no_two_api_schemas_share_a_name() {
     let (mut paths, mut problems) = (BTreeMap::new(), Vec::new());

@@ -24,8 +24,8 @@ fn encode(capabilities: &[&str]) -> Result<Vec<u8>, CodecError> {
 }
 
 fn decode(bytes: &[u8]) -> Result<Release, CodecError> {
-    let (_, length): (Vec<String>, _) = codec::decode_head(VERSION, bytes, bytes.len())?;
-    if length == bytes.len() {
+    let (_, trailing_bytes): (Vec<String>, _) = codec::decode_head(VERSION, bytes, bytes.len())?;
+    if trailing_bytes == 0 {
         return Ok(UNNUMBERED);
     }
 
