@@ -176,11 +176,13 @@ async fn play(orchard: Arc<Orchard>, id: u64, mut cancelled: watch::Receiver<boo
     if *cancelled.borrow() {
         return end("CANCELLED", Some("CANCELLED_BY_USER"), None);
     }
+    // Before the spawn, because on a busy machine the command may be well on its way when that returns.
+    let started = jiff::Timestamp::now();
     let Ok(mut child) = command.spawn() else { return end("FAILED", Some("COMMAND_NOT_FOUND"), None) };
     let group = nix::unistd::Pid::from_raw(i32::try_from(child.id().unwrap_or(0)).unwrap());
     set(&|job| {
         job.phase = "RUNNING";
-        job.started = Some(jiff::Timestamp::now());
+        job.started = Some(started);
     });
     let limit = Duration::from_secs(asked["time_limit_s"].as_u64().unwrap_or(60));
     let ended = tokio::select! {
