@@ -288,6 +288,13 @@ fn a_cancellation_around_the_end_of_an_outage_ends_the_run() {
     }
 }
 
+fn wait_for(world: &mut World, side: &[usize], others: &[usize]) {
+    let others = others.iter().map(|at| MemberId(*at as u64 + 1)).collect();
+    for at in side {
+        world.update(*at, |machine, now| drop(machine.wait_for_members(now, &others)));
+    }
+}
+
 /// Both sides of the cut wait for each other. The side of 0.5.0 is made to do so by notices, which `make upgrade-test` covers.
 #[test]
 fn a_run_lasts_through_an_upgrade_in_every_order() {
@@ -302,14 +309,16 @@ fn a_run_lasts_through_an_upgrade_in_every_order() {
                 world.cut(upgraded, late);
                 world.restart(order[count - 1]);
 
+                // Custodians of 0.5.0 adopt an upgraded node's task, although they wait for its runs.
+                for _ in 0..8 {
+                    wait_for(&mut world, upgraded, late);
+                    assert!(runs_for(&mut world, id, 5_000), "provider {provider}, {upgraded:?} just upgraded");
+                }
+
                 // Longer than a planned stop, the replacement of a custodian and the wait for a run of this age.
                 for _ in 0..60 * 12 {
-                    for (side, others) in [(upgraded, late), (late, upgraded)] {
-                        let others = others.iter().map(|at| MemberId(*at as u64 + 1)).collect();
-                        for at in side {
-                            world.update(*at, |machine, now| drop(machine.wait_for_members(now, &others)));
-                        }
-                    }
+                    wait_for(&mut world, upgraded, late);
+                    wait_for(&mut world, late, upgraded);
                     assert!(runs_for(&mut world, id, 5_000), "provider {provider}, {upgraded:?} upgraded");
                 }
             }

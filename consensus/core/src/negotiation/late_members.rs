@@ -5,7 +5,7 @@
 //! | as | this node |
 //! |---|---|
 //! | holder | replaces no run that the member provides |
-//! | provider | extends each lease that only a late member could renew, except those of `must_stop` tasks |
+//! | provider | extends each lease that has a late custodian, except those of `must_stop` tasks |
 //! | custodian | neither adopts the member's tasks nor replaces it |
 //!
 //! Nothing has to be undone when a member has been upgraded. Its first renewal ends the stop, as after any restart.

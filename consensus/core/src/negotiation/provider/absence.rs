@@ -143,13 +143,13 @@ impl Provider {
         }
     }
 
-    /// Extends the leases whose holder is `late`, or needs a late custodian for its quorum.
+    /// Extends the leases that have a `late` custodian. Even one may have adopted the task without this node learning it, and
+    /// the others then leave the task to it.
     pub(crate) fn extend_for_late(&mut self, now: Now, late: &BTreeSet<MemberId>, out: &mut Outbox) {
         let mut by_holder: BTreeMap<MemberId, Vec<Attempt>> = BTreeMap::new();
         for (run, lease) in &self.leases {
             let record = &lease.record;
-            let late_custodians = record.custodians.iter().filter(|member| late.contains(member)).count();
-            if late.contains(&record.origin) || 2 * late_custodians > record.custodians.len() {
+            if late.contains(&record.origin) || record.custodians.iter().any(|member| late.contains(member)) {
                 by_holder.entry(record.origin).or_default().push(*run);
             }
         }
