@@ -23,7 +23,7 @@ const WAIT_MS: u64 = 7 * 86_400_000;
 const FORMAT_OF_0_5: u32 = 5;
 const NEGOTIATION: &str = "/causeway/negotiation/1.0.0";
 
-/// What 0.5.0 is told of this node. Without the capability `extensions`, it prefers other custodians for new tasks.
+/// What this node announces to 0.5.0. Without the capability `extensions`, it prefers other custodians for new tasks.
 pub const RETIRED: Retired = Retired {
     capabilities: &["catalogue", "charging", "folder-manifests", "monthly-egress", "planned-stops"],
     protocols: &[
