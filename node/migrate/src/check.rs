@@ -15,7 +15,7 @@ pub(crate) struct Checked {
 /// Otherwise a step wrote it, and that is an error.
 pub(crate) fn check(
     converted: &Records,
-    stored_before: &dyn Fn(TableId, &[u8]) -> Result<Option<Vec<u8>>, StoreError>,
+    stored_before: impl Fn(TableId, &[u8]) -> Result<Option<Vec<u8>>, StoreError>,
 ) -> Result<Checked, MigrateError> {
     let mut damaged = 0;
     let mut invalid = None;

@@ -62,7 +62,7 @@ fn convert_in(
     }
 
     steps::run(steps, from_format, &scratch)?;
-    check(&scratch, &|table, key| Ok(rows.get(&(table.0, key.to_vec())).cloned()))?;
+    check(&scratch, |table, key| Ok(rows.get(&(table.0, key.to_vec())).cloned()))?;
 
     rows.retain(|(id, _), _| !is_escrowed(*id));
     for table in ESCROWED {

@@ -104,7 +104,7 @@ impl Migrator<'_> {
         convert_baseline(&original, &copy)?;
         (self.reached)(Stage::Converted);
 
-        let checked = check(&copy, &|table, key| original.get(table, key))?;
+        let checked = check(&copy, |table, key| original.get(table, key))?;
 
         // Records without any row are from a first start that crashed before it had marked them.
         let mut batch = RecordBatch::default();

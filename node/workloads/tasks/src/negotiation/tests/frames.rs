@@ -27,7 +27,7 @@ async fn a_frame_signed_with_an_unknown_key_is_dropped() {
         let hub = Hub::default();
         hub.inboxes.lock().unwrap().insert(MemberId(1), Arc::clone(&inbox));
         let port = Port { me: MemberId(2), hub };
-        outgoing::send_now(&port, &seal, MemberId(1), &[decline.clone()]);
+        outgoing::send_now(&port, &seal, MemberId(1), std::slice::from_ref(&decline));
     };
     sent_by(MemberId(3));
     assert!(queues.contracts.try_recv().is_none());
