@@ -4,7 +4,8 @@
 //! announcing a planned stop to it, in the bytes of 0.5.0. That extends its leases and renews its wait for this node's
 //! runs. The negotiator waits in the same way for the members that [`Boundary::late_members`] names.
 //!
-//! No request of 0.5.0 is served here. Each gets the error in [`RETIRED`], which its CLI and its log show.
+//! No request of 0.5.0 is served here. Each gets the error in [`RETIRED`], which its CLI and its log show. Of its
+//! messages only cancellations are read, because the run would otherwise go on, unbilled, until the origin's upgrade.
 
 use crate::last_migration;
 use bytes::Bytes;
@@ -94,7 +95,9 @@ impl Boundary {
 
 /// A frame of 0.5.0 is this version, a list of encoded messages, an optional signature, and then its tags, if it has any.
 const FRAME_VERSION: u8 = 3;
+const FRAME_BYTES_MAX: usize = 256 << 10;
 const UNSIGNED: Option<Bytes> = None;
+const CANCEL_VARIANT: u32 = 8;
 
 fn stop_notice() -> Bytes {
     const STOPPING_TAG: u16 = 32;
@@ -109,10 +112,19 @@ fn stop_notice() -> Bytes {
 }
 
 fn cancellations(runs: &[RunId]) -> Bytes {
-    const CANCEL_VARIANT: u32 = 8;
-
     let messages: Vec<Bytes> = runs.iter().map(|run| encoded(&(CANCEL_VARIANT, run))).collect();
     encoded(&(messages, UNSIGNED))
+}
+
+/// The runs that a negotiation frame of 0.5.0 cancels.
+pub fn cancelled_runs(frame: &[u8]) -> Vec<RunId> {
+    let messages: Vec<Bytes> = first_field(frame).unwrap_or_default();
+    let heads = messages.iter().filter_map(|message| first_field::<(u32, RunId)>(message));
+    heads.filter_map(|(variant, run)| (variant == CANCEL_VARIANT).then_some(run)).collect()
+}
+
+fn first_field<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    codec::decode_head(FRAME_VERSION, bytes, FRAME_BYTES_MAX).ok().map(|(field, _)| field)
 }
 
 fn encoded(value: &impl serde::Serialize) -> Bytes {

@@ -87,6 +87,7 @@ pub(super) struct Core {
     pub subscriptions: ArcSwap<Vec<Arc<Subscription>>>,
     /// The release that each connected member announced on its current connection.
     pub greeted: watch::Sender<BTreeMap<MemberId, Release>>,
+    pub retired_frames: broadcast::Sender<(MemberId, Bytes)>,
     pub control: Control,
     pub urgent_control: Control,
     pub pinger: Pinger,

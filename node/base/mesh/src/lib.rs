@@ -143,6 +143,7 @@ impl Mesh {
             is_started: false.into(),
             subscriptions: ArcSwap::default(),
             greeted: tokio::sync::watch::Sender::default(),
+            retired_frames: tokio::sync::broadcast::Sender::new(retired::UNREAD_FRAMES_MAX),
             control: control.clone(),
             urgent_control: swarm.behaviour().members.inner.urgent_streams.new_control(),
             pinger: ping::Pinger {

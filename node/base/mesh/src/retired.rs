@@ -14,13 +14,17 @@ use libp2p_stream::IncomingStreams;
 use node_telemetry::trace::TraceId;
 use std::io;
 use std::sync::Arc;
+use tokio::sync::broadcast;
+
+/// How many frames a reader of [`MeshHandle::retired_frames`] can fall behind.
+pub(super) const UNREAD_FRAMES_MAX: usize = 128;
 
 /// What a member of the previous release gets instead of service.
 #[derive(Clone, Copy, Default)]
 pub struct Retired {
     /// The names that begin the greeting.
     pub capabilities: &'static [&'static str],
-    /// Each protocol's name, and the class whose limits apply. One-way frames on them are discarded.
+    /// Each protocol's name, and the class whose limits apply. One-way frames on them reach no handler.
     pub protocols: &'static [(&'static str, StreamClass)],
     /// The error that every request on them gets.
     pub refusal: &'static str,
@@ -51,6 +55,9 @@ async fn refuse(core: &Core, class: StreamClass, peer: PeerId, mut stream: Strea
             let payload = Bytes::from_static(core.handlers.retired.refusal.as_bytes());
             writer.write_all(&encoded(&Frame { kind: FrameKind::Failed, deadline_ms: 0, payload, ..frame })).await?;
             writer.flush().await?;
+        } else if frame.kind == FrameKind::OneWay && class == StreamClass::Negotiation {
+            // This fails only if nobody reads them.
+            let _ = core.retired_frames.send((link.member, frame.payload));
         }
     }
     Ok(())
@@ -63,6 +70,11 @@ fn encoded(frame: &Frame) -> BytesMut {
 }
 
 impl MeshHandle {
+    /// The one-way frames that arrive on retired protocols of the negotiation class, each with its sender.
+    pub fn retired_frames(&self) -> broadcast::Receiver<(MemberId, Bytes)> {
+        self.core.retired_frames.subscribe()
+    }
+
     /// Sends one-way frames on a new stream of a retired protocol, and waits until the member has read them.
     pub async fn send_retired(&self, to: MemberId, protocol: &'static str, frames: &[Bytes]) -> Result<(), MeshError> {
         let link = self.core.link(to)?;

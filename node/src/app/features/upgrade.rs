@@ -3,17 +3,18 @@
 
 use crate::app::App;
 use crate::app::placement::Placement;
-use consensus_core::negotiation::duration_in_words;
+use consensus_core::negotiation::{Input, Message, duration_in_words};
 use consensus_raft::RegistryHandle;
 use consensus_registry::command::RING_VERSION_BASELINE;
 use cpi::ids::MemberId;
 use node_alerts::{Alerts, Fault};
 use node_mesh::MeshHandle;
-use node_migrate::boundary::Boundary;
+use node_migrate::boundary::{Boundary, cancelled_runs};
 use node_telemetry::background;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::broadcast::error::RecvError;
 
 /// The least time that the notices of one round get.
 const NOTICE_TIME_MIN: Duration = Duration::from_secs(2);
@@ -33,6 +34,8 @@ pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
 
     let Some(boundary) = Boundary::open(&app.records, &app.mesh)? else { return Ok(()) };
     let period = Duration::from_millis(app.config.negotiation.lease_renew_ms);
+    let cancel = follow_cancellations(app.mesh.clone(), app.placement()?);
+    background::spawn("late_cancellations", app.stop.clone().run_until_cancelled_owned(cancel));
 
     let registry = app.registry.clone();
     let wait = UpgradeWait { boundary, placement: app.placement()?, registry, alerts: app.get()?, period };
@@ -53,6 +56,25 @@ async fn follow_releases(mesh: MeshHandle, placement: Arc<Placement>) {
         // Either fails only when the node stops.
         if update.await.is_err() || greeted.changed().await.is_err() {
             return;
+        }
+    }
+}
+
+/// Passes on the cancellations of late members. The negotiator checks that the sender holds the task.
+async fn follow_cancellations(mesh: MeshHandle, placement: Arc<Placement>) {
+    let mut frames = mesh.retired_frames();
+    loop {
+        let (from, frame) = match frames.recv().await {
+            Ok(received) => received,
+            Err(RecvError::Lagged(_)) => continue,
+            Err(RecvError::Closed) => return,
+        };
+
+        for run in cancelled_runs(&frame) {
+            let input = Input::Message { from, message: Message::Cancel(run) };
+            if placement.negotiation.update(move |machine, now| machine.handle(now, input)).await.is_err() {
+                return;
+            }
         }
     }
 }
@@ -90,9 +112,9 @@ impl UpgradeWait {
 
     fn report(&self, late: &BTreeSet<MemberId>, left_ms: u64) {
         let consequence = match left_ms {
-            0 => "it is no longer waited for, and counts as lost".to_owned(),
+            0 => "the wait has ended, and it counts as lost".to_owned(),
             // In whole hours, so that the alert is not rewritten in every round.
-            _ => format!("it is waited for {} more", duration_in_words(left_ms.next_multiple_of(3_600_000))),
+            _ => format!("this region waits for another {}", duration_in_words(left_ms.next_multiple_of(3_600_000))),
         };
         let next_step = "Ask the region's operator to upgrade. Until then runs continue, but no new task, result or \
                          checkpoint passes between the two regions.";

@@ -210,6 +210,27 @@ async fn a_cancellation_reaches_a_late_provider_and_a_new_task_waits_for_it() {
     ring.wait_for_state(0, waiting["id"].as_str().unwrap(), "succeeded").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the last release's programs: run `make upgrade-test`"]
+async fn a_cancellation_at_a_late_origin_stops_the_run() {
+    let mut federation = Federation::start().await;
+    let cancelled = federation.run("cancelled", "r1", 1).await;
+    federation.upgrade(1).await;
+    let ring = &federation.ring;
+    ring.wait_for(1, "/v1/alerts", contains("r0 has yet to be upgraded")).await;
+
+    cli(ring, 0, &["task", "cancel", &cancelled, "--yes"]);
+    let exit = federation.folders(&cancelled)[0].with_file_name("exit.json");
+    ring.wait_until("the run has been stopped", || async { exit.exists() }).await;
+    tokio::time::sleep(GAP).await;
+
+    federation.upgrade(0).await;
+    federation.upgrade(2).await;
+    let ring = &federation.ring;
+    ring.wait_for_state(0, &cancelled, "cancelled").await;
+    assert!(agreed(ring, &cancelled).await > 0);
+}
+
 /// Shows that the gaps are long enough for the other tests to mean something.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the last release's programs: run `make upgrade-test`"]

@@ -15,7 +15,9 @@ async fn a_request_gets_the_refusal_and_no_frame_reaches_a_handler() {
     let mut first = start(1, TCP).await;
     let second = endpoints::connect(&first).await;
     let core = &first.mesh.core;
+    let mut one_way = second.retired_frames();
     first.mesh.send_retired(second.me(), NAME, &["one-way".into()]).await.unwrap();
+    assert_eq!(within(one_way.recv()).await.unwrap(), (first.mesh.me(), bytes::Bytes::from("one-way")));
 
     let peer = core.link(second.me()).unwrap().peer;
     let stream = core.control.clone().open_stream(peer, libp2p::StreamProtocol::new(NAME)).await.unwrap();
