@@ -15,6 +15,11 @@ async fn a_request_gets_the_refusal_and_no_frame_reaches_a_handler() {
     let mut first = start(1, TCP).await;
     let second = endpoints::connect(&first).await;
     let core = &first.mesh.core;
+
+    // The previous release has no current streams. Here one would replace the retired stream of its class.
+    first.mesh.request(second.me(), StreamClass::Negotiation, "who".into(), TIMEOUT).await.unwrap();
+    core.link(second.me()).unwrap().cancel.cancel();
+
     let mut one_way = second.retired_frames();
     first.mesh.send_retired(second.me(), NAME, &["one-way".into()]).await.unwrap();
     assert_eq!(within(one_way.recv()).await.unwrap(), (first.mesh.me(), bytes::Bytes::from("one-way")));
