@@ -5,7 +5,6 @@ use crate::images::ImageOptions;
 use crate::network::Network;
 use crate::sandbox::SandboxOptions;
 use cpi::resource::PoolSpec;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -49,31 +48,6 @@ pub struct LocalConfig {
     /// How long a run over its time limit may take to end by itself before it is killed, in ms. Default 5,000. A run
     /// with chips or a checkpoint gets at least 5 minutes.
     pub time_limit_grace_ms: u64,
-}
-
-impl LocalConfig {
-    /// The defaults.
-    pub fn new(runs_dir: impl Into<PathBuf>, supervisor_exe: impl Into<PathBuf>, pools: Vec<PoolSpec>) -> Self {
-        Self {
-            runs_dir: runs_dir.into(),
-            supervisor_exe: supervisor_exe.into(),
-            supervisor_args: vec!["run-supervisor".into()],
-            pools,
-            uids: None,
-            cgroup_parent: "causeway".into(),
-            read_paths: Vec::new(),
-            isolation_required: false,
-            log_bytes_max: 64 << 20,
-            processes_max: 4096,
-            time_limit_grace_ms: 5000,
-        }
-    }
-}
-
-/// Further settings of the `local` backend.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct LocalOptions {
     /// The network of each pool's runs, by pool name. Default [`Network::Host`].
     pub networks: BTreeMap<String, Network>,
     /// Whether to warn of a pool that is not in `networks`, because it is meant to isolate other regions' tasks.
@@ -93,15 +67,35 @@ pub struct LocalOptions {
     pub sandbox: SandboxOptions,
 }
 
-impl LocalOptions {
-    pub fn network_of(&self, pool: &str) -> Network {
-        self.networks.get(pool).copied().unwrap_or_default()
+impl LocalConfig {
+    /// The defaults.
+    pub fn new(runs_dir: impl Into<PathBuf>, supervisor_exe: impl Into<PathBuf>, pools: Vec<PoolSpec>) -> Self {
+        Self {
+            runs_dir: runs_dir.into(),
+            supervisor_exe: supervisor_exe.into(),
+            supervisor_args: vec!["run-supervisor".into()],
+            pools,
+            uids: None,
+            cgroup_parent: "causeway".into(),
+            read_paths: Vec::new(),
+            isolation_required: false,
+            log_bytes_max: 64 << 20,
+            processes_max: 4096,
+            time_limit_grace_ms: 5000,
+            networks: BTreeMap::new(),
+            expects_networks: false,
+            hidden_paths: Vec::new(),
+            accelerators: AcceleratorOptions::default(),
+            images: ImageOptions::default(),
+            plugin_mounts: None,
+            shared_dir: None,
+            sandbox: SandboxOptions::default(),
+        }
     }
 }
 
 /// The settings of a backend that runs outside the node's process, such as a worker's.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default)]
 pub struct PluginMounts {
     /// The folders in which the node may name mounts.
     pub mountable: Vec<PathBuf>,

@@ -18,7 +18,7 @@ pub use accelerators::{
     AcceleratorOptions, Accelerators, ChipReader, ChipReading, ChipsFile, DeviceOptions, Grant, cdi_device_names,
     cgroup, tool, visibility,
 };
-pub use config::{LocalConfig, LocalOptions, PluginMounts, UidRange};
+pub use config::{LocalConfig, PluginMounts, UidRange};
 pub use discover::{FoundPlugin, discover};
 pub use images::{Engine, ImageOptions};
 pub use links::{Links, RdmaPort};

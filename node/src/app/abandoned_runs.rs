@@ -31,7 +31,8 @@ pub(super) async fn remove(config: &Config, standby: &Standby) {
 
 async fn end_all(config: &Config) -> anyhow::Result<()> {
     let settings = config.local_backend(&std::env::current_exe()?);
-    let (local, began) = (LocalAdapter::with_options(settings, config.local_options()).await?, Instant::now());
+    let local = LocalAdapter::new(settings).await?;
+    let began = Instant::now();
     loop {
         let runs = local.list().await?;
         if runs.is_empty() {

@@ -25,7 +25,7 @@ use adapter_contract::usage::Sample;
 use adapter_contract::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeRequest};
 use adapter_contract::{check_shared_folder, has_shared_folder};
 use adapter_files::log;
-use adapter_machine::{Accelerators, LocalConfig, LocalOptions};
+use adapter_machine::{Accelerators, LocalConfig};
 use async_trait::async_trait;
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
@@ -87,15 +87,7 @@ impl std::fmt::Debug for LocalAdapter {
 impl LocalAdapter {
     /// Opens the backend: loads existing runs and starts the launcher. If the launcher fails to start, this still
     /// succeeds and [`Adapter::health`] reports the failure.
-    pub fn new(config: LocalConfig) -> BoxFuture<'static, Result<Self, OpenLocalError>> {
-        Self::with_options(config, LocalOptions::default())
-    }
-
-    /// Like [`Self::new`], with further settings.
-    pub fn with_options(
-        mut config: LocalConfig,
-        mut options: LocalOptions,
-    ) -> BoxFuture<'static, Result<Self, OpenLocalError>> {
+    pub fn new(mut config: LocalConfig) -> BoxFuture<'static, Result<Self, OpenLocalError>> {
         Box::pin(async move {
             let folder_error = |path: &Path| {
                 let path = path.to_owned();
@@ -105,8 +97,8 @@ impl LocalAdapter {
             std::fs::create_dir_all(&given).map_err(folder_error(&given))?;
             std::fs::set_permissions(&given, std::fs::Permissions::from_mode(0o700)).map_err(folder_error(&given))?;
             config.runs_dir = std::fs::canonicalize(&given).map_err(folder_error(&given))?;
-            options.hidden_paths.extend(options.shared_dir.clone());
-            for path in &mut options.hidden_paths {
+            config.hidden_paths.extend(config.shared_dir.clone());
+            for path in &mut config.hidden_paths {
                 // The launcher has another working directory.
                 *path = std::path::absolute(&*path).map_err(folder_error(path))?;
             }
@@ -127,23 +119,23 @@ impl LocalAdapter {
             let (events, _) = broadcast::channel(EVENTS_KEPT);
             let cancelled = tokio_util::sync::CancellationToken::new();
             let tasks = cancelled.clone().drop_guard();
-            let engine = EngineState::start(&mut options.images, &cancelled);
-            options.accelerators.pools.clone_from(&config.pools);
-            let accelerators = Accelerators::detect(&options.accelerators, &cancelled).await;
+            let engine = EngineState::start(&mut config.images, &cancelled);
+            config.accelerators.pools.clone_from(&config.pools);
+            let accelerators = Accelerators::detect(&config.accelerators, &cancelled).await;
             let disk = DiskCheck::default();
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(disk.clone().run(config.runs_dir.clone())));
-            let cache = mounts::OwnCache::open(&config.runs_dir, &options).map_err(folder_error(&given))?;
+            let cache = mounts::OwnCache::open(&config).map_err(folder_error(&given))?;
             let inner = Arc::new(Runs {
                 resume: super::chunks::ResumeFolders::open(&config.runs_dir),
                 exports: Default::default(),
                 space: space::Space::open(&config.runs_dir),
                 cache,
                 disk,
-                check: OperatorCheck::new(&options.accelerators.devices, &config.runs_dir),
+                check: OperatorCheck::new(&config.accelerators.devices, &config.runs_dir),
                 accelerators,
                 engine,
                 controllers: Controllers::detect(&config.cgroup_parent),
-                launcher: Launcher::new(config.clone(), options, notices),
+                launcher: Launcher::new(config.clone(), notices),
                 pools: Mutex::new(config.pools.clone()),
                 config,
                 runs_dir,
@@ -167,7 +159,7 @@ impl LocalAdapter {
             if inner.cache.is_some() {
                 tokio::spawn(cancelled.clone().run_until_cancelled_owned(mounts::keep_swept(Arc::clone(&inner))));
             }
-            if let Some(shared_dir) = inner.launcher.options.shared_dir.clone() {
+            if let Some(shared_dir) = inner.config.shared_dir.clone() {
                 tokio::spawn(cancelled.clone().run_until_cancelled_owned(shared::keep_swept(shared_dir)));
             }
             for name in unstarted {
@@ -234,14 +226,14 @@ impl LocalAdapter {
 
     fn health_of(&self, hello: &LaunchHello) -> AdapterHealth {
         let mut warnings = hello.gaps.clone();
-        let options = &self.inner.launcher.options;
+        let config = &self.inner.config;
         let networks = lock(&self.inner.launcher.networks).clone();
         if lock(&self.inner.pools).iter().any(|pool| self.inner.launcher.network_of(&pool.name) == Network::Host) {
             warnings.extend(hello.host_network_gap.clone());
         }
         for pool in lock(&self.inner.pools).iter().filter(|pool| !networks.contains_key(&pool.name)) {
-            let refusal = options.sandbox.refusal_without_network(&pool.name);
-            warnings.extend(refusal.or_else(|| options.expects_networks.then(|| Network::unchosen(&pool.name))));
+            let refusal = config.sandbox.refusal_without_network(&pool.name);
+            warnings.extend(refusal.or_else(|| config.expects_networks.then(|| Network::unchosen(&pool.name))));
         }
         for (pool, network) in networks.iter().filter(|(_, network)| **network != Network::Host) {
             warnings.extend(match hello.gaps.first() {
@@ -254,7 +246,7 @@ impl LocalAdapter {
         let declared = lock(&self.inner.pools).clone();
         notes.extend(self.inner.accelerators.notes(declared));
         notes.extend(self.inner.check.refusal());
-        notes.extend(self.inner.engine.note(&options.images, hello.namespaces));
+        notes.extend(self.inner.engine.note(&config.images, hello.namespaces));
         AdapterHealth { ready: hello.isolates, notes }
     }
 
@@ -386,10 +378,10 @@ impl Adapter for LocalAdapter {
         } else {
             files
         };
-        let can_share = self.has_namespaces() && self.inner.launcher.options.shared_dir.is_some();
+        let can_share = self.has_namespaces() && self.inner.config.shared_dir.is_some();
         let files = if can_share { files.with(JobFeatures::SHARED_FOLDER) } else { files };
         let owns_images = lock(&self.inner.hello).as_ref().is_ok_and(|hello| hello.owns_images);
-        let has_root = owns_images && !self.inner.launcher.options.images.root_pools.is_empty();
+        let has_root = owns_images && !self.inner.config.images.root_pools.is_empty();
         let root = if has_root { JobFeatures::ROOT } else { JobFeatures::NONE };
         let images = JobFeatures::IMAGE_PULL_SECRET.with(JobFeatures::ARGS).with(root);
         // Ranks must reach each other.
@@ -487,8 +479,8 @@ impl Adapter for LocalAdapter {
         own_network::drop_if_impossible(pool_network, &mut request, has_namespaces);
         adapter_contract::contract::fits_class(&pools, &request)?;
         if let Some(image) = &request.image {
-            self.inner.engine.admit(image, &self.inner.launcher.options.images, has_namespaces).await?;
-            self.inner.launcher.options.images.admit_user(&request, self.job_features())?;
+            self.inner.engine.admit(image, &self.inner.config.images, has_namespaces).await?;
+            self.inner.config.images.admit_user(&request, self.job_features())?;
         }
         let key = request.key;
         let name = folder::name_of(&key);

@@ -1,6 +1,6 @@
 //! The `local` backend as a plugin, and its configuration. The plugin's executable is also the run supervisor.
 
-use super::{ChipsFile, ImageOptions, LocalAdapter, LocalConfig, LocalOptions, Network, UidRange};
+use super::{ChipsFile, ImageOptions, LocalAdapter, LocalConfig, Network, UidRange};
 use adapter_contract::contract::{Adapter, AdapterError};
 use adapter_machine::{Destination, PluginMounts, SandboxOptions};
 use adapter_protocol::plugin::Backend;
@@ -148,26 +148,25 @@ impl LocalBackend {
         local.isolation_required = config.isolation_required;
         local.log_bytes_max = config.log_bytes_max.unwrap_or(local.log_bytes_max);
         local.processes_max = config.processes_max.unwrap_or(local.processes_max);
-        let networks = local.pools.iter().filter_map(|pool| Some((pool.name.clone(), config.network?))).collect();
-        let mut options = LocalOptions { networks, ..Default::default() };
+        local.networks = local.pools.iter().filter_map(|pool| Some((pool.name.clone(), config.network?))).collect();
         if config.close_private_addresses && config.network.is_none() {
             let why = "close_private_addresses needs network = \"outbound\"; network = \"host\" exempts this machine";
             return Err(wrong(why.to_owned()));
         }
-        options.sandbox = SandboxOptions {
+        local.sandbox = SandboxOptions {
             filter_syscalls: config.filter_syscalls,
             close_private_addresses: config.close_private_addresses,
             private_exceptions: config.private_exceptions.into_iter().chain(Destination::own_proxies()).collect(),
         };
-        options.plugin_mounts = Some(PluginMounts { mountable: config.mountable, cache_bytes: config.cache_bytes });
+        local.plugin_mounts = Some(PluginMounts { mountable: config.mountable, cache_bytes: config.cache_bytes });
         if let Some(path) = config.shared_dir.as_ref().filter(|path| !path.is_absolute()) {
             return Err(wrong(format!("shared_dir: {} is not an absolute path", path.display())));
         }
-        options.shared_dir = config.shared_dir;
-        options.accelerators.detect = config.detect_chips.unwrap_or(true);
-        options.accelerators.models = config.chip_models;
-        options.accelerators.tools_dir = config.chip_tools_dir;
-        options.accelerators.devices_dir = config.chip_devices_dir;
+        local.shared_dir = config.shared_dir;
+        local.accelerators.detect = config.detect_chips.unwrap_or(true);
+        local.accelerators.models = config.chip_models;
+        local.accelerators.tools_dir = config.chip_tools_dir;
+        local.accelerators.devices_dir = config.chip_devices_dir;
         config.devices.check().map_err(|why| wrong(format!("devices: {why}")))?;
         if let Some(name) =
             config.devices.fabric.pools.keys().find(|name| local.pools.iter().all(|it| it.name != **name))
@@ -176,17 +175,17 @@ impl LocalBackend {
                 "devices: fabric.pools.{name}: no such pool; on a worker, put its keys in `fabric` itself"
             )));
         }
-        options.accelerators.devices = config.devices;
-        options.accelerators.chips_file = chips_file;
-        options.images.engine = config.image_engine.unwrap_or_else(|| "auto".to_owned());
-        ImageOptions::check_engine(&options.images.engine).map_err(|why| wrong(format!("image_engine: {why}")))?;
-        options.images.root_pools =
+        local.accelerators.devices = config.devices;
+        local.accelerators.chips_file = chips_file;
+        local.images.engine = config.image_engine.unwrap_or_else(|| "auto".to_owned());
+        ImageOptions::check_engine(&local.images.engine).map_err(|why| wrong(format!("image_engine: {why}")))?;
+        local.images.root_pools =
             local.pools.iter().filter(|_| config.allow_root).map(|pool| pool.name.clone()).collect();
-        options.images.auth_file = config.image_auth_file;
-        options.images.registries = config.image_registries;
-        options.images.cache_bytes = config.image_cache_bytes.unwrap_or(options.images.cache_bytes);
+        local.images.auth_file = config.image_auth_file;
+        local.images.registries = config.image_registries;
+        local.images.cache_bytes = config.image_cache_bytes.unwrap_or(local.images.cache_bytes);
         adapter_files::space::manage(None);
-        let adapter = LocalAdapter::with_options(local, options).await.map_err(|error| {
+        let adapter = LocalAdapter::new(local).await.map_err(|error| {
             let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
             AdapterError::passing(ReasonCode::AdapterDown, format!("{error}{cause}"))
         })?;

@@ -90,8 +90,8 @@ pub(crate) struct RunRecord {
 
 impl RunRecord {
     /// The network of the run's pool.
-    pub fn pool_network(&self, options: &super::LocalOptions) -> super::Network {
-        self.pool_network.unwrap_or_else(|| options.network_of(&self.request.pool))
+    pub(crate) fn pool_network(&self, options: &super::supervisor::Confinement) -> super::Network {
+        self.pool_network.or_else(|| options.networks.get(&self.request.pool).copied()).unwrap_or_default()
     }
 
     /// Whether steps that report progress come before the command.

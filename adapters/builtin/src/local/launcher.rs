@@ -2,9 +2,9 @@
 
 use super::Network;
 use super::folder::Notice;
-use super::supervisor::{LaunchHello, LaunchSettings};
+use super::supervisor::{Confinement, LaunchHello, LaunchSettings};
 use adapter_contract::contract::AdapterError;
-use adapter_machine::{LocalConfig, LocalOptions};
+use adapter_machine::LocalConfig;
 use cpi::reason::ReasonCode;
 use std::collections::BTreeMap;
 use std::io;
@@ -18,7 +18,6 @@ use tokio::sync::{Mutex, mpsc};
 /// A launcher that is started when it is needed.
 pub(super) struct Launcher {
     config: LocalConfig,
-    pub options: LocalOptions,
     /// The current network of each pool that has chosen one. A run takes its own from its record.
     pub networks: std::sync::Mutex<BTreeMap<String, Network>>,
     /// Set once a launcher has enforced all isolation and limits. Pools are offered on that basis, so its replacements
@@ -30,9 +29,9 @@ pub(super) struct Launcher {
 }
 
 impl Launcher {
-    pub fn new(config: LocalConfig, options: LocalOptions, notices: mpsc::UnboundedSender<Notice>) -> Self {
-        let networks = std::sync::Mutex::new(options.networks.clone());
-        Self { config, options, networks, enforced: OnceLock::new(), socket: Mutex::new(None), notices }
+    pub fn new(config: LocalConfig, notices: mpsc::UnboundedSender<Notice>) -> Self {
+        let networks = std::sync::Mutex::new(config.networks.clone());
+        Self { config, networks, enforced: OnceLock::new(), socket: Mutex::new(None), notices }
     }
 
     /// The network of new runs in `pool`.
@@ -44,7 +43,7 @@ impl Launcher {
     /// Refuses a run that would reach private addresses only because its pool has no `network`.
     pub fn check_network_is_chosen(&self, pool: &str) -> Result<(), AdapterError> {
         let is_chosen = self.networks.lock().unwrap_or_else(PoisonError::into_inner).contains_key(pool);
-        match self.options.sandbox.refusal_without_network(pool) {
+        match self.config.sandbox.refusal_without_network(pool) {
             Some(refusal) if !is_chosen => Err(AdapterError::fatal(ReasonCode::AdapterDown, refusal.problem)),
             _ => Ok(()),
         }
@@ -96,11 +95,16 @@ impl Launcher {
             log_bytes_max: self.config.log_bytes_max,
             processes_max: self.config.processes_max,
             time_limit_grace_ms: self.config.time_limit_grace_ms,
-            region_free_bytes_min: match self.options.plugin_mounts {
+            region_free_bytes_min: match self.config.plugin_mounts {
                 Some(_) => 0,
                 None => adapter_files::space::Ledger::of(&self.config.runs_dir).floor(),
             },
-            options: self.options.clone(),
+            options: Confinement {
+                networks: self.config.networks.clone(),
+                hidden_paths: self.config.hidden_paths.clone(),
+                images: self.config.images.clone(),
+                sandbox: self.config.sandbox.clone(),
+            },
         };
         let mut line = serde_json::to_string(&settings).map_err(io::Error::other)?;
         line.push('\n');

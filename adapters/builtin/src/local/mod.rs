@@ -48,7 +48,7 @@ mod volumes;
 pub use adapter::{LocalAdapter, OpenLocalError};
 pub use adapter_machine::{
     AcceleratorOptions, ChipReader, ChipReading, ChipsFile, Destination, DeviceOptions, ImageOptions, LocalConfig,
-    LocalOptions, Network, SandboxOptions, UidRange, Warning, cdi_device_names,
+    Network, SandboxOptions, UidRange, Warning, cdi_device_names,
 };
 pub use backend::LocalBackend;
 pub use container::unpack_image;

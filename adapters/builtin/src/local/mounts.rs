@@ -6,7 +6,7 @@ use adapter_contract::contract::{AdapterError, RunKey};
 use adapter_contract::job::{FolderHold, RunMount};
 use adapter_files::cache::{FolderCache, assemble};
 use adapter_files::space::Ledger;
-use adapter_machine::LocalOptions;
+use adapter_machine::LocalConfig;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use std::io;
@@ -29,9 +29,9 @@ pub(super) struct OwnCache {
 
 impl OwnCache {
     /// Returns `None` in the node's process, where runs mount the node's cache.
-    pub fn open(runs_dir: &Path, options: &LocalOptions) -> io::Result<Option<Self>> {
-        let Some(settings) = &options.plugin_mounts else { return Ok(None) };
-        let root = runs_dir.join(CACHE);
+    pub fn open(config: &LocalConfig) -> io::Result<Option<Self>> {
+        let Some(settings) = &config.plugin_mounts else { return Ok(None) };
+        let root = config.runs_dir.join(CACHE);
         let folders = FolderCache::open(&root, Ledger::of(&root).floor())?;
         folders.set_limit(settings.cache_bytes);
         Ok(Some(Self { fills: Fills::new(folders.clone()), folders, filling: Mutex::default() }))
@@ -104,7 +104,7 @@ pub(super) fn resolve(runs: &Runs, mounts: &mut [RunMount]) -> Result<(), Adapte
         let shown = mount.source.display().to_string();
         let source = mount.source.canonicalize().ok().filter(|source| source.is_dir());
         let is_volume = source.as_ref().is_some_and(|it| super::volumes::is_volume(&runs.config.runs_dir, it));
-        if let Some(settings) = runs.launcher.options.plugin_mounts.as_ref().filter(|_| !is_volume) {
+        if let Some(settings) = runs.config.plugin_mounts.as_ref().filter(|_| !is_volume) {
             let readable = runs.config.read_paths.iter().filter(|_| !mount.writable);
             let mut allowed = settings.mountable.iter().chain(readable).filter_map(|folder| folder.canonicalize().ok());
             if !allowed.any(|folder| source.as_ref().is_some_and(|source| source.starts_with(folder))) {

@@ -2,7 +2,7 @@
 //! any port and change its user. Its only neighbour is a second network namespace.
 
 use crate::common::{self, request};
-use adapter_builtin::local::{LocalAdapter, LocalConfig, LocalOptions, Network, SandboxOptions};
+use adapter_builtin::local::{LocalAdapter, LocalConfig, Network, SandboxOptions};
 use adapter_contract::contract::{Adapter as _, LogStream, RunKey, RunRequest};
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
@@ -133,11 +133,10 @@ impl Machine {
         config.uids =
             Some(adapter_builtin::local::UidRange { first: 1_000_000_000 + std::process::id() * 16, count: 16 });
         adjust(&mut config);
-        let mut options = LocalOptions::default();
-        options.networks.insert("pool".to_owned(), network);
-        options.sandbox = sandbox;
-        options.hidden_paths.push(self.data.clone());
-        LocalAdapter::with_options(config, options).await.unwrap()
+        config.networks.insert("pool".to_owned(), network);
+        config.sandbox = sandbox;
+        config.hidden_paths.push(self.data.clone());
+        LocalAdapter::new(config).await.unwrap()
     }
 }
 

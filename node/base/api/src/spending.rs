@@ -1,6 +1,5 @@
 //! What something costs beforehand, what is committed, and a second person's approval of large sums.
 
-use crate::billing::budgets::BudgetView;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -129,22 +128,6 @@ impl EstimateView {
         let totals: Vec<String> = costs.iter().map(|cost| format!("{}:{}", cost.currency, cost.total_micro)).collect();
         Some(totals.join(","))
     }
-}
-
-/// A budget, with what is committed beyond the spending.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CommittedBudget {
-    #[serde(flatten)]
-    pub budget: BudgetView,
-    /// What is set aside in its span for bookings, storage and open runs.
-    pub committed_micro: u64,
-    /// What is left for new work.
-    pub available_micro: u64,
-    /// For a monthly budget, what is committed in later months.
-    pub later_micro: u64,
-    /// For a monthly budget, the time zone in which its months end. Invoices and costs use each provider's.
-    #[serde(default)]
-    pub time_zone: Option<String>,
 }
 
 /// A project's threshold in one currency.

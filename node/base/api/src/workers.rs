@@ -54,6 +54,10 @@ pub struct WorkerView {
     pub joined_at: String,
     /// Why it is offline or not ready, and how it isolates runs.
     pub notes: Vec<String>,
+    /// Its network domain. All ranks of a task run in one. Null for the default one.
+    pub domain: Option<String>,
+    /// The IP address at which other ranks reach it. Null for the one that it connects from.
+    pub rank_address: Option<String>,
 }
 
 /// A request for an enrolment token.
@@ -87,28 +91,11 @@ pub struct WorkerInvitation {
 }
 
 /// Where a worker is in the network, for tasks with several ranks.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub struct WorkerNetwork {
     /// All ranks of a task run in one domain. Null for the default one.
     pub domain: Option<String>,
     /// The IP address at which other ranks reach it. Null for the one that it connects from.
     pub rank_address: Option<String>,
-}
-
-/// A worker with its place in the network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct NetworkedWorker {
-    /// The worker.
-    #[serde(flatten)]
-    pub worker: WorkerView,
-    /// Its place.
-    #[serde(flatten)]
-    pub network: WorkerNetwork,
-}
-
-impl NetworkedWorker {
-    /// Joins the two.
-    pub fn new(worker: WorkerView, network: WorkerNetwork) -> Self {
-        Self { worker, network }
-    }
 }

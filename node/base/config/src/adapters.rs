@@ -4,12 +4,12 @@ use crate::config::Config;
 use crate::pool::Pool;
 use crate::section::section;
 use adapter_contract::Limits;
-use adapter_machine::{Destination, DeviceOptions, LocalConfig as LocalBackend, UidRange};
+use adapter_machine::{Destination, DeviceOptions};
 use cpi::ids::ContentDigest;
 use cpi::resource::PoolSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The `[adapters]` table.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -262,25 +262,5 @@ impl Config {
     /// The pools that `backend` drives.
     pub fn pools_of(&self, backend: &str) -> Vec<PoolSpec> {
         self.pools.iter().filter(|pool| pool.backend == backend).map(Pool::spec).collect()
-    }
-
-    /// Builds the `local` backend's settings. `supervisor_exe` is the path of the running executable.
-    pub fn local_backend(&self, supervisor_exe: &Path) -> LocalBackend {
-        let AdaptersSection { local, .. } = &self.adapters;
-        local.backend(&self.runs_dir(), supervisor_exe, self.pools_of("local"))
-    }
-}
-
-impl LocalSection {
-    fn backend(&self, runs_dir: &Path, supervisor_exe: &Path, pools: Vec<PoolSpec>) -> LocalBackend {
-        let mut backend = LocalBackend::new(runs_dir, supervisor_exe, pools);
-        backend.uids = (self.uid_base != 0).then_some(UidRange { first: self.uid_base, count: self.uid_count });
-        backend.cgroup_parent.clone_from(&self.cgroup);
-        backend.read_paths.clone_from(&self.readable);
-        backend.isolation_required = self.isolation == Isolation::Required;
-        backend.log_bytes_max = self.log_bytes_max;
-        backend.processes_max = self.processes_max;
-        backend.time_limit_grace_ms = self.cancel_grace_ms;
-        backend
     }
 }

@@ -1,10 +1,12 @@
-//! The `network` key of `[[pools]]`, and the other settings of the `local` backend's sandbox.
+//! The `network` key of `[[pools]]`, and the settings that the `local` backend is opened with.
 
 use crate::Network;
+use crate::adapters::Isolation;
 use crate::config::Config;
 use crate::validate::Check;
-use adapter_machine::{Destination, LocalOptions, SandboxOptions};
+use adapter_machine::{Destination, LocalConfig, SandboxOptions, UidRange};
 use std::collections::BTreeMap;
+use std::path::Path;
 
 impl Check {
     pub(super) fn pool_networks(&mut self, config: &Config) {
@@ -24,30 +26,41 @@ impl Config {
         self.pools.iter().filter_map(|pool| Some((pool.name.clone(), pool.network?))).collect()
     }
 
-    /// Builds the `local` backend's further settings.
-    pub fn local_options(&self) -> LocalOptions {
-        let mut options = LocalOptions { networks: self.pool_networks(), ..Default::default() };
-        let (vault, vault_key) = self.vault_files();
-        options.hidden_paths = vec![self.data.dir.clone(), self.keys_dir(), vault, vault_key];
+    /// Builds the `local` backend's settings. `supervisor_exe` is the path of the running executable.
+    pub fn local_backend(&self, supervisor_exe: &Path) -> LocalConfig {
         let local = &self.adapters.local;
-        options.expects_networks = local.require_isolation;
+        let mut backend = LocalConfig::new(self.runs_dir(), supervisor_exe, self.pools_of("local"));
+        backend.uids = (local.uid_base != 0).then_some(UidRange { first: local.uid_base, count: local.uid_count });
+        backend.cgroup_parent.clone_from(&local.cgroup);
+        backend.read_paths.clone_from(&local.readable);
+        backend.isolation_required = local.isolation == Isolation::Required;
+        backend.log_bytes_max = local.log_bytes_max;
+        backend.processes_max = local.processes_max;
+        backend.time_limit_grace_ms = local.cancel_grace_ms;
+        backend.networks = self.pool_networks();
+        backend.expects_networks = local.require_isolation;
+        backend.sandbox = self.local_sandbox();
+
+        let (vault, vault_key) = self.vault_files();
+        backend.hidden_paths = vec![self.data.dir.clone(), self.keys_dir(), vault, vault_key];
         // These may lie in /etc and be world-readable.
         let keys = [&self.http.tls_key, &self.adapters.desk.tls_key];
         let passwords = [&self.mail.password_file, &self.oidc.client_secret_file, &local.image_auth_file];
         let files = keys.into_iter().chain(passwords).chain(&self.source_file);
-        options.hidden_paths.extend(files.filter(|path| !path.as_os_str().is_empty()).cloned());
-        options.accelerators.detect = local.detect_chips;
-        options.accelerators.models = self.local_chip_models();
-        options.accelerators.tools_dir.clone_from(&local.chip_tools_dir);
-        options.accelerators.devices_dir.clone_from(&local.chip_devices_dir);
-        options.accelerators.devices = local.devices.clone();
-        options.images.root_pools = self.pool_names(|pool| pool.allow_root);
-        options.images.engine.clone_from(&local.image_engine);
-        options.images.auth_file.clone_from(&local.image_auth_file);
-        options.images.registries.clone_from(&local.image_registries);
-        options.images.cache_bytes = local.image_cache_bytes;
-        options.sandbox = self.local_sandbox();
-        options
+        backend.hidden_paths.extend(files.filter(|path| !path.as_os_str().is_empty()).cloned());
+
+        backend.accelerators.detect = local.detect_chips;
+        backend.accelerators.models = self.local_chip_models();
+        backend.accelerators.tools_dir.clone_from(&local.chip_tools_dir);
+        backend.accelerators.devices_dir.clone_from(&local.chip_devices_dir);
+        backend.accelerators.devices = local.devices.clone();
+
+        backend.images.root_pools = self.pool_names(|pool| pool.allow_root);
+        backend.images.engine.clone_from(&local.image_engine);
+        backend.images.auth_file.clone_from(&local.image_auth_file);
+        backend.images.registries.clone_from(&local.image_registries);
+        backend.images.cache_bytes = local.image_cache_bytes;
+        backend
     }
 
     /// The system call filter and the closed addresses of the node's own machine, which its workers take too.
@@ -112,7 +125,10 @@ mod tests {
     #[test]
     fn a_pools_network_reaches_the_backend_and_survives_printing() {
         let loaded = load(&(pool("a", "local", "") + &pool("b", "local", "network = 'outbound'"))).unwrap();
-        assert_eq!(loaded.config.local_options().networks, [("b".to_owned(), Network::Outbound)].into());
+        assert_eq!(
+            loaded.config.local_backend("causeway".as_ref()).networks,
+            [("b".to_owned(), Network::Outbound)].into()
+        );
         assert_eq!(load(&crate::print(&loaded, Detail::Plain)).unwrap().config, loaded.config);
         assert_eq!(load(&loaded.config.to_toml()).unwrap().config, loaded.config);
     }

@@ -6,13 +6,30 @@ use crate::examples;
 use crate::middleware::OPEN_PATHS;
 use axum::http::Method;
 use node_api::alerts::AlertView;
-use node_api::billing::{LedgerEntryView, invoice::ChargeView, tariffs::TariffView};
 use node_api::page::Page;
 use node_api::problem::{Code, Problem};
 use node_api::reports::PartnerStatement;
 use serde_json::{Map, Value, json};
 use utoipa::openapi::OpenApi;
 use utoipa::{PartialSchema as _, ToSchema as _};
+
+/// Further names of schemas, as `(alias, name)`. No route uses an alias, but generated clients do.
+const ALIASES: &[(&str, &str)] = &[
+    ("CommittedBudget", "BudgetView"),
+    ("DatedLedgerEntry", "LedgerEntryView"),
+    ("DetailedCharge", "ChargeView"),
+    ("DocumentWithDigests", "DocumentView"),
+    ("NetworkedWorker", "WorkerView"),
+    ("Page_CommittedBudget", "Page_BudgetView"),
+    ("Page_DatedLedgerEntry", "Page_LedgerEntryView"),
+    ("Page_DetailedCharge", "Page_ChargeView"),
+    ("Page_NetworkedWorker", "Page_WorkerView"),
+    ("Page_TariffDetails", "Page_TariffView"),
+    ("PricedPlanView", "PlanView"),
+    ("ReceiptDetails", "ReceiptView"),
+    ("SetWorkerNetwork", "WorkerNetwork"),
+    ("TariffDetails", "TariffView"),
+];
 
 /// Completes the document that utoipa generated from the handlers.
 pub fn complete(mut generated: OpenApi) -> Value {
@@ -40,13 +57,8 @@ pub fn complete(mut generated: OpenApi) -> Value {
     // No route names these released schemas, but generated clients do.
     let pages = [
         ("AlertView", Page::<AlertView>::schema()),
-        ("BudgetView", Page::<node_api::billing::budgets::BudgetView>::schema()),
-        ("ChargeView", Page::<ChargeView>::schema()),
-        ("LedgerEntryView", Page::<LedgerEntryView>::schema()),
         ("PartnerStatement", Page::<PartnerStatement>::schema()),
         ("ReleaseView", Page::<node_api::identifiers::ReleaseView>::schema()),
-        ("TariffView", Page::<TariffView>::schema()),
-        ("WorkerView", Page::<node_api::workers::WorkerView>::schema()),
     ];
     more.extend(pages.map(|(item, schema)| (format!("Page_{item}"), schema)));
     for (name, schema) in more {
@@ -54,6 +66,11 @@ pub fn complete(mut generated: OpenApi) -> Value {
     }
     for (name, schema) in cpi_schemas() {
         components["schemas"][name] = schema;
+    }
+    for (alias, name) in ALIASES {
+        if let Some(schema) = components["schemas"].get(name).cloned() {
+            components["schemas"][alias] = schema;
+        }
     }
     components["responses"] = error_responses();
     // A `log` event also has the fields of the other two, so more than one variant can match.

@@ -6,9 +6,8 @@ use axum::http::StatusCode;
 use cpi::ids::{ParseIdError, TaskId};
 use cpi::run::RunId;
 use node_api::billing::agreement::AgreementView;
-use node_api::billing::charging::ReceiptDetails;
 use node_api::billing::{
-    BalanceView, Correction, DatedLedgerEntry, ReceiptApproval, ReceiptSide, ReceiptState, ReceiptView, TaskCostView,
+    BalanceView, Correction, LedgerEntryView, ReceiptApproval, ReceiptSide, ReceiptState, ReceiptView, TaskCostView,
     parse_receipt_id,
 };
 use node_api::page::{Page, PageQuery, PageRequest};
@@ -120,12 +119,12 @@ async fn agreement(
 /// Returns a run's receipt with its signatures.
 #[utoipa::path(get, path = "/v1/receipts/{receipt}", tag = "billing",
     params(("receipt" = String, Path, description = "The receipt's id")),
-    responses((status = 200, description = "The receipt", body = ReceiptDetails)))]
+    responses((status = 200, description = "The receipt", body = ReceiptView)))]
 async fn get(
     Service(accounts): Service<Accounts>,
     caller: Caller,
     Path(receipt): Path<String>,
-) -> Result<Json<ReceiptDetails>, ApiError> {
+) -> Result<Json<ReceiptView>, ApiError> {
     let run = run_id(&receipt)?;
     accounts.query(move |accounts| accounts.receipt(&caller, run)).await.map(Json)
 }
@@ -185,11 +184,11 @@ async fn balances(
 
 /// Lists the ledger's entries, oldest first.
 #[utoipa::path(get, path = "/v1/ledger/entries", tag = "billing", params(PageQuery),
-    responses((status = 200, description = "A page", body = Page<DatedLedgerEntry>)))]
+    responses((status = 200, description = "A page", body = Page<LedgerEntryView>)))]
 async fn entries(
     Service(accounts): Service<Accounts>,
     Query(query): Query<PageQuery>,
-) -> Result<Json<Page<DatedLedgerEntry>>, ApiError> {
+) -> Result<Json<Page<LedgerEntryView>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), "ledger")?;
     accounts.query(move |accounts| accounts.entries(&page)).await.map(Json)
 }

@@ -17,10 +17,9 @@ use cpi::ids::{MemberId, TaskId};
 use cpi::run::RunId;
 use node_api::access::Permission::{Cost, View};
 use node_api::billing::agreement::{AgreementView, SignedStepView};
-use node_api::billing::charging::ReceiptDetails;
+use node_api::billing::charging::ChargingView;
 use node_api::billing::{
-    BalanceView, CostView, DatedLedgerEntry, LedgerEntryView, Parties, ReceiptSide, ReceiptState, ReceiptView,
-    TaskCostView, receipt_id,
+    BalanceView, CostView, LedgerEntryView, Parties, ReceiptSide, ReceiptState, ReceiptView, TaskCostView, receipt_id,
 };
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code};
@@ -189,7 +188,7 @@ impl Accounts {
     }
 
     /// Returns a run's receipt with its signatures. A run in its own region is shown as a purchase.
-    pub(crate) fn receipt(&self, caller: &Caller, run: RunId) -> Result<ReceiptDetails, ApiError> {
+    pub(crate) fn receipt(&self, caller: &Caller, run: RunId) -> Result<ReceiptView, ApiError> {
         for side in [Side::Buyer, Side::Provider] {
             if let Some(row) = store::run(&self.store, (run, side)).map_err(internal)?
                 && let Some(mut view) = self.view(run, &row)
@@ -197,7 +196,8 @@ impl Accounts {
             {
                 view.attach(&self.federation, row.receipts());
                 let explanation = charging::explain(&self.store, (run, side), row).map_err(internal)?;
-                return Ok(ReceiptDetails::new(view, explanation));
+                view.charging = explanation.map(|it| ChargingView::of(&it, view.price_hour_micro));
+                return Ok(view);
             }
         }
         Err(ApiError::not_found(format!("receipt {} in your projects at this node", receipt_id(run))))
@@ -328,32 +328,32 @@ impl Accounts {
         Ok(views)
     }
 
-    pub(crate) fn entries(&self, page: &PageRequest) -> Result<Page<DatedLedgerEntry>, ApiError> {
+    pub(crate) fn entries(&self, page: &PageRequest) -> Result<Page<LedgerEntryView>, ApiError> {
         let after = page.after.as_deref().map(<[u8; 8]>::try_from).transpose().map_err(|_| bad_token())?;
         let mut entries =
             store::entries(&self.store, after.map_or(0, u64::from_be_bytes), page.limit + 1).map_err(internal)?;
         let has_more = entries.len() > page.limit;
         entries.truncate(page.limit);
         let next_page_token = entries.last().filter(|_| has_more).map(|last| page.token(&last.number.to_be_bytes()));
-        let view = |entry: Entry| LedgerEntryView {
-            number: entry.number,
-            written_at: rfc3339(entry.written_at),
-            effective_at: rfc3339(entry.effective_at),
-            source: match &entry.source {
-                Source::Run(run, _) => receipt_id(*run),
-                Source::Statement(month) => format!("statement:{}", month.period),
-                Source::Payment(payment) => format!("payment:{}", payment.reference),
-            },
-            debit: self.account_name(&entry.transfer.debit),
-            credit: self.account_name(&entry.transfer.credit),
-            amount_micro: entry.transfer.amount.micro(),
-            currency: entry.transfer.amount.currency().to_string(),
-        };
-        let dated = |entry: Entry| {
+        let view = |entry: Entry| {
             let date = crate::dates::booking_date(&self.store, &self.calendar, &entry).map_err(internal)?;
-            Ok(DatedLedgerEntry::new(view(entry), date.to_string()))
+            Ok(LedgerEntryView {
+                number: entry.number,
+                written_at: rfc3339(entry.written_at),
+                effective_at: rfc3339(entry.effective_at),
+                source: match &entry.source {
+                    Source::Run(run, _) => receipt_id(*run),
+                    Source::Statement(month) => format!("statement:{}", month.period),
+                    Source::Payment(payment) => format!("payment:{}", payment.reference),
+                },
+                debit: self.account_name(&entry.transfer.debit),
+                credit: self.account_name(&entry.transfer.credit),
+                amount_micro: entry.transfer.amount.micro(),
+                currency: entry.transfer.amount.currency().to_string(),
+                date: date.to_string(),
+            })
         };
-        let items = entries.into_iter().map(dated).collect::<Result<_, ApiError>>()?;
+        let items = entries.into_iter().map(view).collect::<Result<_, ApiError>>()?;
         Ok(Page { items, next_page_token, total: None })
     }
 

@@ -32,7 +32,7 @@ mod volumes;
 
 use super::folder::{Notice, NoticeState};
 use super::group::Controllers;
-use super::{LocalOptions, Warning};
+use super::{ImageOptions, Network, SandboxOptions, Warning};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -46,7 +46,8 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// The node's first message to the launcher.
+/// The node's first message to the launcher. A worker that outlives an upgrade sends it to a newer program, so its
+/// fields keep their names.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LaunchSettings {
     pub cgroup_parent: String,
@@ -59,7 +60,17 @@ pub(crate) struct LaunchSettings {
     #[serde(default)]
     pub region_free_bytes_min: u64,
     #[serde(default)]
-    pub options: LocalOptions,
+    pub options: Confinement,
+}
+
+/// What runs may reach. The fields are those of [`super::LocalConfig`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Confinement {
+    pub networks: BTreeMap<String, Network>,
+    pub hidden_paths: Vec<PathBuf>,
+    pub images: ImageOptions,
+    pub sandbox: SandboxOptions,
 }
 
 /// The launcher's reply: how runs are isolated on this machine.

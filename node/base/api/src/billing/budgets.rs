@@ -32,4 +32,13 @@ pub struct BudgetView {
     pub spent_micro: u64,
     /// `ok`, `warning` from 80 %, or `used_up`.
     pub state: String,
+    /// What is set aside in its span for bookings, storage and open runs.
+    pub committed_micro: u64,
+    /// What is left for new work.
+    pub available_micro: u64,
+    /// For a monthly budget, what is committed in later months.
+    pub later_micro: u64,
+    /// For a monthly budget, the time zone in which its months end. Invoices and costs use each provider's.
+    #[serde(default)]
+    pub time_zone: Option<String>,
 }

@@ -1,23 +1,11 @@
 //! The signed terms by which a run is charged, and how they applied to it.
 
-use super::ReceiptView;
 use crate::time::rfc3339;
 use consensus_base::time::Timestamp;
 use consensus_billing::charging::Explanation;
 use consensus_core::negotiation::ChargingTerms;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-
-/// A receipt, with how the charging rule applied to its run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ReceiptDetails {
-    /// The receipt.
-    #[serde(flatten)]
-    pub receipt: ReceiptView,
-    /// From this region's own record; the receipt's signatures do not cover it. Absent without charging terms.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub charging: Option<ChargingView>,
-}
 
 /// How the charging rule applied to a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -32,6 +20,19 @@ pub struct ChargingView {
     pub egress_bytes: u64,
     /// The part of the amount that is for them.
     pub egress_micro: u64,
+}
+
+impl ChargingView {
+    /// Renders the explanation of a run whose highest price per hour is `highest`.
+    pub fn of(explanation: &Explanation, highest: u64) -> Self {
+        Self {
+            terms: ChargingTermsView::of(&explanation.terms, highest),
+            interrupted_at: explanation.interrupted_at.map(rfc3339),
+            ended_by_buyer: explanation.is_ended_by_buyer,
+            egress_bytes: explanation.egress_bytes,
+            egress_micro: explanation.terms.egress_micro(explanation.egress_bytes),
+        }
+    }
 }
 
 /// What a provider signs in addition to the highest price per hour. With these terms, an interrupted run is charged up
@@ -73,19 +74,5 @@ impl ChargingTermsView {
             egress_bytes_max: terms.egress_bytes_max(),
             declared_chips: terms.has_declared_chips(),
         }
-    }
-}
-
-impl ReceiptDetails {
-    /// Adds the explanation of its charge to a receipt.
-    pub fn new(receipt: ReceiptView, explanation: Option<Explanation>) -> Self {
-        let charging = explanation.map(|it| ChargingView {
-            terms: ChargingTermsView::of(&it.terms, receipt.price_hour_micro),
-            interrupted_at: it.interrupted_at.map(rfc3339),
-            ended_by_buyer: it.is_ended_by_buyer,
-            egress_bytes: it.egress_bytes,
-            egress_micro: it.terms.egress_micro(it.egress_bytes),
-        });
-        Self { receipt, charging }
     }
 }

@@ -47,7 +47,7 @@ pub fn parse_receipt_id(text: &str) -> Option<RunId> {
     Some(RunId { task: task.parse().ok()?, fence: Fence { epoch, attempt: attempt.parse().ok()? } })
 }
 
-/// The fields of a [`ReceiptView`] that no signature covers.
+/// The parties of a [`ReceiptView`] as this region knows them. No signature covers these fields.
 #[derive(Debug, Clone)]
 pub struct Parties {
     /// This region's part.
@@ -120,6 +120,7 @@ impl ReceiptView {
             correction: None,
             dispute: None,
             evidence: None,
+            charging: None,
         }
     }
 
@@ -146,8 +147,8 @@ impl ReceiptView {
         self.evidence = receipts.latest().map(encode).map(|bytes| BASE64.encode(&bytes));
     }
 
-    /// Checks the signatures, and that the other fields show what was signed. Returns the signed receipts, the latest
-    /// last. The caller must check who owns their keys.
+    /// Checks the signatures, and that the other fields except `charging` show what was signed. Returns the signed
+    /// receipts, the latest last. The caller must check who owns their keys.
     pub fn verify(&self) -> Result<Vec<SignedReceipt>, EvidenceError> {
         let text = self.evidence.as_ref().ok_or(EvidenceError::Unsigned)?;
         let bytes = BASE64.decode(text.as_bytes()).map_err(|_| EvidenceError::Malformed)?;
@@ -161,9 +162,9 @@ impl ReceiptView {
         {
             return Err(EvidenceError::Malformed);
         }
-        let Self { side, project, buyer, provider, evidence, .. } = self.clone();
+        let Self { side, project, buyer, provider, evidence, charging, .. } = self.clone();
         let expected = Self::of_receipts(&receipts, Parties { side, project, buyer, provider });
-        let expected = json!(Self { evidence, ..expected.ok_or(EvidenceError::Malformed)? });
+        let expected = json!(Self { evidence, charging, ..expected.ok_or(EvidenceError::Malformed)? });
         match first_difference(&expected, &json!(self)) {
             Some(name) => Err(EvidenceError::Altered(name)),
             None => Ok(signed),

@@ -118,6 +118,30 @@ pub struct ChargeView {
     /// The run, for usage and corrections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<ChargedRun>,
+    /// The time zone of its month, such as `Asia/Shanghai`. Until there is a statement, this region's.
+    #[serde(default)]
+    pub time_zone: Option<String>,
+    /// Who submitted the task or ordered the machine. Only the buyer knows it.
+    #[serde(default)]
+    pub user: Option<String>,
+    /// The task's name. Only the buyer knows it.
+    #[serde(default)]
+    pub task_name: Option<String>,
+    /// The dictionary code of the run's chips, such as `NVH800S80`.
+    #[serde(default)]
+    pub chip_model: Option<String>,
+    /// Allocated chips times the time charged, in millionths of an hour.
+    #[serde(default)]
+    pub chip_hours_micro: Option<i64>,
+    /// The buyer's discount on the run together with that of spot capacity, in millionths of a percent. The amount includes it.
+    #[serde(default)]
+    pub discount_percent_micro: Option<u64>,
+    /// The run's amount before that discount and any credit; null if the discount is 100 %.
+    #[serde(default)]
+    pub list_amount_micro: Option<i64>,
+    /// For usage and corrections: the product, its quantity and its price. A run's egress has a row of its own.
+    #[serde(default)]
+    pub pricing: Option<crate::products::Pricing>,
 }
 
 /// A run's part in a month.
@@ -147,60 +171,4 @@ pub struct ChargedRun {
     pub measure_micro: Option<i64>,
     /// The provider's reason, if it has corrected the run's amount.
     pub note: Option<String>,
-}
-
-/// A charge with what a cost report needs beyond the receipt.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct DetailedCharge {
-    /// The charge.
-    #[serde(flatten)]
-    pub charge: ChargeView,
-    /// The time zone of its month, such as `Asia/Shanghai`. Until there is a statement, this region's.
-    #[serde(default)]
-    pub time_zone: Option<String>,
-    /// Who submitted the task or ordered the machine. Only the buyer knows it.
-    #[serde(default)]
-    pub user: Option<String>,
-    /// The task's name. Only the buyer knows it.
-    #[serde(default)]
-    pub task_name: Option<String>,
-    /// The dictionary code of the run's chips, such as `NVH800S80`.
-    #[serde(default)]
-    pub chip_model: Option<String>,
-    /// Allocated chips times the time charged, in millionths of an hour.
-    #[serde(default)]
-    pub chip_hours_micro: Option<i64>,
-    /// The buyer's discount on the run together with that of spot capacity, in millionths of a percent. The amount includes it.
-    #[serde(default)]
-    pub discount_percent_micro: Option<u64>,
-    /// The run's amount before that discount and any credit; null if the discount is 100 %.
-    #[serde(default)]
-    pub list_amount_micro: Option<i64>,
-    /// For usage and corrections: the product, its quantity and its price. A run's egress has a row of its own.
-    #[serde(default)]
-    pub pricing: Option<crate::products::Pricing>,
-}
-
-impl From<ChargeView> for DetailedCharge {
-    fn from(charge: ChargeView) -> Self {
-        Self {
-            charge,
-            time_zone: None,
-            user: None,
-            task_name: None,
-            chip_model: None,
-            chip_hours_micro: None,
-            discount_percent_micro: None,
-            list_amount_micro: None,
-            pricing: None,
-        }
-    }
-}
-
-impl std::ops::Deref for DetailedCharge {
-    type Target = ChargeView;
-
-    fn deref(&self) -> &ChargeView {
-        &self.charge
-    }
 }

@@ -115,6 +115,10 @@ pub struct ReceiptView {
     /// The signed receipts in Base64, for `causeway receipt verify`. Lists omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<String>,
+    /// How the charging rule applied, from this region's own record; the signatures do not cover it. Absent in lists,
+    /// and without charging terms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub charging: Option<charging::ChargingView>,
 }
 
 /// Time that is not charged.
@@ -255,23 +259,8 @@ pub struct LedgerEntryView {
     pub amount_micro: u64,
     /// ISO 4217 currency code.
     pub currency: String,
-}
-
-/// An entry of the ledger with the day on which it is booked.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct DatedLedgerEntry {
-    /// The entry.
-    #[serde(flatten)]
-    pub entry: LedgerEntryView,
     /// The day of `effective_at` in the time zone of billing, such as `2026-01-31`. If the provider's month ends at
     /// another hour, it is the nearest day of the month that the provider charges.
     #[serde(default)]
     pub date: String,
-}
-
-impl DatedLedgerEntry {
-    /// Adds the date to an entry.
-    pub fn new(entry: LedgerEntryView, date: String) -> Self {
-        Self { entry, date }
-    }
 }

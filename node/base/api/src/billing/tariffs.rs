@@ -13,7 +13,7 @@ pub struct TariffFile {
     pub text: String,
 }
 
-/// A stored tariff. The prices are those of its standard rate.
+/// A stored tariff. The prices are those of its standard rate, converted to hours.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TariffView {
     /// Its name.
@@ -40,14 +40,6 @@ pub struct TariffView {
     pub rates: Vec<String>,
     /// Its file, as it was set.
     pub text: String,
-}
-
-/// A stored tariff with all prices of its standard rate, converted to hours.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct TariffDetails {
-    /// The tariff.
-    #[serde(flatten)]
-    pub tariff: TariffView,
     /// Price per server-hour, if it prices whole servers.
     #[serde(default)]
     pub server_hour_micro: u64,
@@ -63,17 +55,4 @@ pub struct TariffDetails {
     /// The prices of the server classes that it names.
     #[serde(default)]
     pub class_prices: BTreeMap<String, ClassPriceView>,
-}
-
-impl From<TariffView> for TariffDetails {
-    fn from(tariff: TariffView) -> Self {
-        Self {
-            tariff,
-            server_hour_micro: 0,
-            storage_tib_hour_micro: 0,
-            egress_gib_micro: 0,
-            spot: None,
-            class_prices: BTreeMap::new(),
-        }
-    }
 }

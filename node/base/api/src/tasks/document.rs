@@ -24,6 +24,9 @@ pub struct DocumentView {
     pub document: TaskDocument,
     /// The same as YAML.
     pub yaml: String,
+    /// The SHA-256 that the upload of an input file has stated, by the file's list name.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub stated_sha256: std::collections::BTreeMap<String, String>,
 }
 
 /// A task document to validate.
@@ -91,14 +94,4 @@ impl From<TaskDocumentError> for DocumentError {
         let is_placed = line > 0;
         Self { field, message, line: is_placed.then_some(line), column: is_placed.then_some(column), nearest }
     }
-}
-
-/// A task's document, and what its list names stand for.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct DocumentWithDigests {
-    #[serde(flatten)]
-    pub view: DocumentView,
-    /// The SHA-256 that the upload of an input file has stated, by the file's list name.
-    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
-    pub stated_sha256: std::collections::BTreeMap<String, String>,
 }

@@ -16,7 +16,6 @@ pub mod usage;
 
 use consensus_core::negotiation::{is_order_failure, is_order_wait, is_over_limit, is_start_failure};
 use cpi::reason::{Fault, Reason};
-pub use document::DocumentWithDigests;
 pub use document::{DocumentError, DocumentText, DocumentView, Validation};
 pub use explain::{
     AttemptView, CandidateView, ClauseCount, ExplainView, FilterClauseCount, LearnedView, ProposalView, QueueView,

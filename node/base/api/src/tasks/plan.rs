@@ -2,6 +2,8 @@
 
 use super::ReasonView;
 use super::explain::{ClauseCount, RefusalView, TermsView};
+use super::purchase::PurchaseView;
+use crate::spot::StartsView;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -33,6 +35,14 @@ pub struct PlanView {
     pub held_for_s: u64,
     /// Time from the request to the result.
     pub took_ms: u64,
+    /// What a task made from the plan buys.
+    pub purchase: Option<PurchaseView>,
+    /// The regions whose offers have chips that are only declared.
+    #[serde(default)]
+    pub declared_chips: Vec<String>,
+    /// Starting now, compared with the best start. Null if no pool suits the task.
+    #[serde(default)]
+    pub starts: Option<StartsView>,
 }
 
 /// An offer in a plan.

@@ -1,7 +1,7 @@
 //! What a task buys: its amounts, its time limit and its price.
 
-use super::{PlanView, ReasonView};
-use crate::spot::{SpotView, StartsView};
+use super::ReasonView;
+use crate::spot::SpotView;
 use consensus_core::negotiation::{ListPrice, MaxCost, TaskPrice};
 use cpi::task::TaskDocument;
 use cpi::task::job::Amount;
@@ -76,28 +76,5 @@ impl PurchasePrice {
             task_max_micro: price.total_micro,
             currency: price.currency,
         }
-    }
-}
-
-/// A plan, with what its choice buys.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct PricedPlanView {
-    /// The offers and refusals.
-    #[serde(flatten)]
-    pub plan: PlanView,
-    /// What a task made from the plan buys.
-    pub purchase: Option<PurchaseView>,
-    /// The regions whose offers have chips that are only declared.
-    #[serde(default)]
-    pub declared_chips: Vec<String>,
-    /// Starting now, compared with the best start. Null if no pool suits the task.
-    #[serde(default)]
-    pub starts: Option<StartsView>,
-}
-
-impl PricedPlanView {
-    /// Joins the two.
-    pub fn new(plan: PlanView, purchase: Option<PurchaseView>) -> Self {
-        Self { plan, purchase, declared_chips: Vec::new(), starts: None }
     }
 }

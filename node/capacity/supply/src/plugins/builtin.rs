@@ -39,11 +39,10 @@ impl Builtin {
     pub(super) async fn configure(&mut self, config: &Config, backends: &Backends) -> Result<(), OpenLocalError> {
         let pools = config.pools_of("local");
         if self.local.is_none() && config.adapters.local.enabled && !pools.is_empty() {
-            let settings = config.local_backend(&self.supervisor_exe);
-            let mut options = config.local_options();
-            options.accelerators.chips_file =
+            let mut settings = config.local_backend(&self.supervisor_exe);
+            settings.accelerators.chips_file =
                 config.source_file.clone().map(|path| ChipsFile { path, table: "adapters.local.devices" });
-            let local = Arc::new(LocalAdapter::with_options(settings, options).await?);
+            let local = Arc::new(LocalAdapter::new(settings).await?);
             backends.insert("local", local.clone());
             self.local = Some(local);
         }

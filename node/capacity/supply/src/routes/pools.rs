@@ -43,7 +43,8 @@ pub async fn list(
     Query(query): Query<PoolQuery>,
 ) -> Result<Json<Page<PricedPool>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("pools\n{}", query.own))?;
-    let mut all = state.service::<Arc<PoolService>>()?.list(query.own).await?;
+    let service = state.service::<Arc<PoolService>>()?;
+    let mut all = service.list(query.own).await?;
     if caller.rights().is_supplier_only()
         && let Some(plugins) = state.extension::<Arc<Plugins>>()
     {
@@ -53,10 +54,7 @@ pub async fn list(
     let order = |pool: &PoolView| format!("{}\n{}", pool.region, pool.name);
     all.sort_by_cached_key(order);
     let Page { items, next_page_token, total } = page.cut(all, order);
-    let items = match state.extension::<Arc<PoolService>>() {
-        Some(service) => service.priced(items).await?,
-        None => items.into_iter().map(PricedPool::from).collect(),
-    };
+    let items = service.priced(items).await?;
     Ok(Json(Page { items, next_page_token, total }))
 }
 

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use node_api::hosts::DrainRequest;
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::ApiError;
-use node_api::workers::{InviteWorker, NetworkedWorker, WorkerInvitation, WorkerNetwork, WorkerView};
+use node_api::workers::{InviteWorker, WorkerInvitation, WorkerNetwork, WorkerView};
 use node_dependencies::{Kind, Mode, Removal};
 use node_http::extract::{Json, Path, Query, Service};
 use node_registry::routes::identifiers::Nothing;
@@ -19,51 +19,36 @@ type Supply = Result<Service<Arc<Plugins>>, ApiError>;
 
 /// Lists this region's workers with their state.
 #[utoipa::path(get, path = "/v1/workers", tag = "workers", params(PageQuery),
-    responses((status = 200, description = "A page", body = Page<NetworkedWorker>)))]
-pub async fn list(plugins: Supply, Query(query): Query<PageQuery>) -> Result<Json<Page<NetworkedWorker>>, ApiError> {
+    responses((status = 200, description = "A page", body = Page<WorkerView>)))]
+pub async fn list(plugins: Supply, Query(query): Query<PageQuery>) -> Result<Json<Page<WorkerView>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), "workers")?;
     let plugins = plugins?.0;
     let views = plugins.workers().views().await?;
-    let all: Vec<NetworkedWorker> = views.into_iter().map(|view| plugins.workers().with_network(view)).collect();
-    Ok(Json(page.cut(all, |it| it.worker.name.clone())))
+    Ok(Json(page.cut(views, |it| it.name.clone())))
 }
 
 /// Returns a worker.
 #[utoipa::path(get, path = "/v1/workers/{worker}", tag = "workers",
     params(("worker" = String, Path, description = "The worker's name")),
-    responses((status = 200, description = "The worker", body = NetworkedWorker)))]
-pub async fn show(plugins: Supply, Path(name): Path<String>) -> Result<Json<NetworkedWorker>, ApiError> {
+    responses((status = 200, description = "The worker", body = WorkerView)))]
+pub async fn show(plugins: Supply, Path(name): Path<String>) -> Result<Json<WorkerView>, ApiError> {
     let plugins = plugins?.0;
-    let view = plugins.workers().view(&name).await?;
-    Ok(Json(plugins.workers().with_network(view)))
-}
-
-/// A worker's new place in the network.
-#[derive(Debug, serde::Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SetWorkerNetwork {
-    /// All ranks of a task run in one domain. Null for the default one.
-    domain: Option<String>,
-    /// The IP address at which other ranks reach it. Null for the one that it connects from.
-    rank_address: Option<String>,
+    plugins.workers().view(&name).await.map(Json)
 }
 
 /// Replaces a worker's network domain and its address for other ranks. Existing runs continue.
-#[utoipa::path(put, path = "/v1/workers/{worker}/network", tag = "workers", request_body = SetWorkerNetwork,
+#[utoipa::path(put, path = "/v1/workers/{worker}/network", tag = "workers", request_body = WorkerNetwork,
     params(("worker" = String, Path, description = "The worker's name")),
-    responses((status = 200, description = "The worker", body = NetworkedWorker)))]
+    responses((status = 200, description = "The worker", body = WorkerView)))]
 pub async fn set_network(
     plugins: Supply,
     Path(name): Path<String>,
-    Json(request): Json<SetWorkerNetwork>,
-) -> Result<Json<NetworkedWorker>, ApiError> {
-    let mut network = WorkerNetwork::default();
-    (network.domain, network.rank_address) = (request.domain, request.rank_address);
+    Json(network): Json<WorkerNetwork>,
+) -> Result<Json<WorkerView>, ApiError> {
     let plugins = plugins?.0;
     plugins.workers().set_network(&name, network).await?;
     plugins.announce_workers().await?;
-    let view = plugins.workers().view(&name).await?;
-    Ok(Json(plugins.workers().with_network(view)))
+    plugins.workers().view(&name).await.map(Json)
 }
 
 /// Issues a short-lived token with which one machine can join a pool.

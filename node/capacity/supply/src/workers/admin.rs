@@ -8,7 +8,7 @@ use adapter_host::enrolment::worker_plugin;
 use consensus_core::negotiation::LeasePhase;
 use node_api::hosts::{HostPart, HostState};
 use node_api::problem::{ApiError, Code, FieldError};
-use node_api::workers::{NetworkedWorker, WorkerNetwork, WorkerState, WorkerView};
+use node_api::workers::{WorkerNetwork, WorkerState, WorkerView};
 use node_tasks::negotiation::ProviderRun;
 use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
@@ -84,15 +84,9 @@ impl Workers {
             version: process.map(|process| process.version.clone()),
             joined_at: record.joined_at.clone(),
             notes,
+            domain: record.domain.clone(),
+            rank_address: record.rank_address.map(|address| address.to_string()),
         }
-    }
-
-    pub(crate) fn with_network(&self, view: WorkerView) -> NetworkedWorker {
-        let mut network = WorkerNetwork::default();
-        if let Some(Worker { record, .. }) = self.get(&view.name) {
-            (network.domain, network.rank_address) = (record.domain, record.rank_address.map(|it| it.to_string()));
-        }
-        NetworkedWorker::new(view, network)
     }
 
     /// Durable on return.

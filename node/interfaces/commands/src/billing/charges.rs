@@ -7,7 +7,7 @@ use crate::{CliError, Client, terminal};
 use clap::ValueEnum;
 use consensus_billing::money::decimal;
 use consensus_billing::rounding::shortest;
-use node_api::billing::invoice::{ChargeKind, ChargedRun, DetailedCharge};
+use node_api::billing::invoice::{ChargeKind, ChargeView, ChargedRun};
 use node_api::page::{LIMIT_MAX, Page};
 use node_api::products::Pricing;
 
@@ -23,7 +23,7 @@ pub enum ChargeFormat {
 }
 
 /// A column's name, and its cell for a charge.
-pub(super) type Field = (&'static str, fn(&DetailedCharge) -> String);
+pub(super) type Field = (&'static str, fn(&ChargeView) -> String);
 
 const CSV: &[Field] = &[
     ("period", |it| it.period.clone()),
@@ -63,7 +63,7 @@ const CSV: &[Field] = &[
     ("is_average_price", is_average_price),
 ];
 
-pub(super) fn product(charge: &DetailedCharge) -> String {
+pub(super) fn product(charge: &ChargeView) -> String {
     charge.pricing.map(|pricing| pricing.product.name().to_owned()).unwrap_or_default()
 }
 
@@ -73,15 +73,15 @@ pub(super) fn quantity(pricing: Pricing) -> String {
     format!("{sign}{}.{:09}", nano / 1_000_000_000, nano % 1_000_000_000)
 }
 
-pub(super) fn unit_price(charge: &DetailedCharge) -> String {
+pub(super) fn unit_price(charge: &ChargeView) -> String {
     millionths(charge.pricing.and_then(|pricing| pricing.unit_price_micro))
 }
 
-pub(super) fn is_average_price(charge: &DetailedCharge) -> String {
+pub(super) fn is_average_price(charge: &ChargeView) -> String {
     charge.pricing.map(|pricing| pricing.is_average.to_string()).unwrap_or_default()
 }
 
-pub(super) fn credit(charge: &DetailedCharge) -> String {
+pub(super) fn credit(charge: &ChargeView) -> String {
     millionths(charge.pricing.map(|pricing| pricing.credit_micro))
 }
 
@@ -89,12 +89,12 @@ pub(super) fn millionths(micro: Option<i64>) -> String {
     micro.map(|micro| decimal(micro.into())).unwrap_or_default()
 }
 
-pub(super) fn discount(charge: &DetailedCharge) -> String {
+pub(super) fn discount(charge: &ChargeView) -> String {
     charge.discount_percent_micro.map(|micro| shortest(micro.into(), 0)).unwrap_or_default()
 }
 
 /// A time in the zone of the charge's month, in the form that spreadsheets read as one.
-fn local(charge: &DetailedCharge, at: &str) -> String {
+fn local(charge: &ChargeView, at: &str) -> String {
     let zone = charge.time_zone.as_deref().and_then(|name| jiff::tz::TimeZone::get(name).ok());
     let local = zone.zip(at.parse::<jiff::Timestamp>().ok()).map(|(zone, at)| zone.to_datetime(at));
     local.map(|at| at.strftime("%Y-%m-%d %H:%M:%S").to_string()).unwrap_or_default()
@@ -105,11 +105,11 @@ pub(super) fn optional(value: &Option<String>) -> String {
 }
 
 /// Empty unless the charge is for a run.
-pub(super) fn of_run(charge: &DetailedCharge, cell: fn(&ChargedRun) -> String) -> String {
+pub(super) fn of_run(charge: &ChargeView, cell: fn(&ChargedRun) -> String) -> String {
     charge.run.as_ref().map(cell).unwrap_or_default()
 }
 
-pub(super) fn amount(charge: &DetailedCharge) -> String {
+pub(super) fn amount(charge: &ChargeView) -> String {
     decimal(charge.amount_micro.into())
 }
 
@@ -122,7 +122,7 @@ pub(super) fn free_time(run: &ChargedRun) -> String {
     run.free_ms.iter().map(|(reason, ms)| format!("{reason}={ms}")).collect::<Vec<_>>().join(" ")
 }
 
-fn kind(charge: &DetailedCharge) -> &'static str {
+fn kind(charge: &ChargeView) -> &'static str {
     match charge.kind {
         ChargeKind::Usage => "usage",
         ChargeKind::Correction => "correction",
@@ -132,7 +132,7 @@ fn kind(charge: &DetailedCharge) -> &'static str {
     }
 }
 
-fn csv(fields: &[Field], has_header: bool, charges: &[DetailedCharge]) -> anyhow::Result<Vec<u8>> {
+fn csv(fields: &[Field], has_header: bool, charges: &[ChargeView]) -> anyhow::Result<Vec<u8>> {
     let mut writer = csv::Writer::from_writer(Vec::new());
     if has_header {
         writer.write_record(fields.iter().map(|(name, _)| name))?;
@@ -153,7 +153,7 @@ pub(super) async fn export(
     loop {
         let is_first = token.is_none();
         let query = [query.clone(), vec![("limit", Some(LIMIT_MAX.to_string())), ("page_token", token)]].concat();
-        let page = client.get_as::<Page<DetailedCharge>>("/v1/charges", query).await?;
+        let page = client.get_as::<Page<ChargeView>>("/v1/charges", query).await?;
         is_open = is_open.max(page.items.iter().map(|charge| charge.invoice.is_none()).max());
         token = page.next_page_token.clone();
         if is_first && format == ChargeFormat::Csv {
@@ -194,7 +194,7 @@ mod tests {
                 "kind": "task", "cpu_milli": 1000, "memory_bytes": 1, "chip_milli": 0, "note": name,
             },
         });
-        let charges: [DetailedCharge; 1] = [serde_json::from_value(charge).unwrap()];
+        let charges: [ChargeView; 1] = [serde_json::from_value(charge).unwrap()];
         let cells = |fields| {
             let bytes = csv(fields, true, &charges).unwrap();
             let row = csv::Reader::from_reader(&bytes[..]).into_records().next().unwrap().unwrap();

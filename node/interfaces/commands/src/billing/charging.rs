@@ -1,21 +1,22 @@
 //! Says in words what a receipt charges, what is free, and why.
 
 use consensus_billing::money::decimal;
-use node_api::billing::charging::{ChargingView, ReceiptDetails};
+use node_api::billing::charging::ChargingView;
 use node_api::billing::{FreeTimeView, ReceiptView};
 use serde_json::{Value, json};
 
 /// Adds the lines `charged`, `free_time`, `rates` and `devices` to a receipt.
-pub(super) fn describe(item: &mut Value, ReceiptDetails { receipt, charging, .. }: &ReceiptDetails) {
-    let interrupted_at = charging.as_ref().and_then(|charging| charging.interrupted_at.as_ref());
+pub(super) fn describe(item: &mut Value, receipt: &ReceiptView) {
+    let charging = receipt.charging.as_ref();
+    let interrupted_at = charging.and_then(|charging| charging.interrupted_at.as_ref());
     let lost = interrupted_at.filter(|_| receipt.billed_ms > 0);
     let lost = lost.map(|at| format!("everything from that checkpoint to the interruption at {at}"));
     item["free_time"] =
         json!(receipt.free.iter().map(|time| free(receipt, time)).chain(lost).collect::<Vec<_>>().join(", "));
-    if charging.as_ref().is_some_and(|charging| charging.terms.declared_chips) {
+    if charging.is_some_and(|charging| charging.terms.declared_chips) {
         item["devices"] = json!("none; the chips were only declared");
     }
-    if let Some(charging) = charging.as_ref().filter(|_| receipt.correction.is_none()) {
+    if let Some(charging) = charging.filter(|_| receipt.correction.is_none()) {
         item["charged"] = json!(charged(receipt, charging));
         let rates = || charging.terms.rates.iter().map(|period| period.price_hour_micro);
         let range = rates().min().zip(rates().max()).filter(|(lowest, highest)| lowest < highest);

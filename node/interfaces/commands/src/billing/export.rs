@@ -4,7 +4,7 @@ use crate::output::print_stream;
 use crate::{CliError, Client, terminal};
 use clap::ValueEnum;
 use consensus_billing::money::decimal;
-use node_api::billing::{DatedLedgerEntry, LedgerEntryView};
+use node_api::billing::LedgerEntryView;
 use node_api::page::{LIMIT_MAX, Page};
 use serde_json::json;
 
@@ -46,7 +46,7 @@ pub(super) async fn export(client: &Client, format: ExportFormat) -> Result<(), 
     loop {
         let is_first = token.is_none();
         let query = vec![("limit", Some(LIMIT_MAX.to_string())), ("page_token", token)];
-        let page = client.get_as::<Page<DatedLedgerEntry>>("/v1/ledger/entries", query).await?;
+        let page = client.get_as::<Page<LedgerEntryView>>("/v1/ledger/entries", query).await?;
         if is_first && format == ExportFormat::Csv {
             crate::spreadsheet::mark_utf8()?;
         }
@@ -71,12 +71,11 @@ pub(super) async fn export(client: &Client, format: ExportFormat) -> Result<(), 
     }
 }
 
-fn csv_row(dated: &DatedLedgerEntry) -> anyhow::Result<String> {
-    let DatedLedgerEntry { entry, date } = dated;
+fn csv_row(entry: &LedgerEntryView) -> anyhow::Result<String> {
     // Another region chooses the currency.
     let currency = crate::spreadsheet::text(&entry.currency);
     let (number, amount) = (entry.number.to_string(), decimal(entry.amount_micro.into()));
-    let LedgerEntryView { written_at, effective_at, source, debit, credit, .. } = entry;
+    let LedgerEntryView { written_at, effective_at, source, debit, credit, date, .. } = entry;
     let mut writer = csv::WriterBuilder::new().buffer_capacity(256).from_writer(Vec::new());
     writer.write_record([&number, written_at, effective_at, source, debit, credit, &amount, &currency, date])?;
     Ok(String::from_utf8(writer.into_inner()?)?)
@@ -91,12 +90,12 @@ fn journal_name(name: &str) -> String {
     name.chars().map(escape).collect()
 }
 
-fn transaction(dated: &DatedLedgerEntry) -> String {
-    let DatedLedgerEntry { entry, date } = dated;
+fn transaction(entry: &LedgerEntryView) -> String {
     let amount = format!("{} \"{}\"", decimal(entry.amount_micro.into()), journal_name(&entry.currency));
     let (debit, credit) = (journal_name(&entry.debit), journal_name(&entry.credit));
     format!(
-        "{date} ({}) {}\n    {debit}  {amount}\n    {credit}  -{amount}\n\n",
+        "{} ({}) {}\n    {debit}  {amount}\n    {credit}  -{amount}\n\n",
+        entry.date,
         entry.number,
         journal_name(&entry.source)
     )
@@ -117,8 +116,8 @@ mod tests {
             credit: "supplier:a  ;b".to_owned(),
             amount_micro: 1_500_000,
             currency: "=\"1\",2".to_owned(),
+            date: "2026-02-01".to_owned(),
         };
-        let entry = DatedLedgerEntry::new(entry, "2026-02-01".to_owned());
         assert!(csv_row(&entry).unwrap().ends_with(",supplier:a  ;b,1.500000,\"'=\"\"1\"\",2\",2026-02-01\n"));
         let amount = "1.500000 \"%3D%221%22%2C2\"";
         let expected =

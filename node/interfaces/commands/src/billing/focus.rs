@@ -9,7 +9,7 @@ use super::charges::{
 use crate::spreadsheet::text;
 use consensus_billing::money::decimal;
 use jiff::Timestamp;
-use node_api::billing::invoice::{ChargeKind, ChargedRun, DetailedCharge};
+use node_api::billing::invoice::{ChargeKind, ChargeView, ChargedRun};
 use node_api::products::{InvoiceUnit, Pricing, Product};
 
 pub(super) const FIELDS: &[Field] = &[
@@ -69,17 +69,17 @@ pub(super) const FIELDS: &[Field] = &[
     ("x_IsAveragePrice", is_average_price),
 ];
 
-fn product_of(charge: &DetailedCharge) -> Product {
+fn product_of(charge: &ChargeView) -> Product {
     charge.pricing.map(|pricing| pricing.product).unwrap_or_default()
 }
 
 /// The pricing of a charge that is not for the time of servers.
-fn untimed(charge: &DetailedCharge) -> Option<Pricing> {
+fn untimed(charge: &ChargeView) -> Option<Pricing> {
     charge.pricing.filter(|it| matches!(it.product, Product::Storage | Product::Egress | Product::CancellationFee))
 }
 
 /// The service's category and subcategory.
-fn service(charge: &DetailedCharge) -> (&'static str, &'static str) {
+fn service(charge: &ChargeView) -> (&'static str, &'static str) {
     match product_of(charge) {
         Product::Storage => ("Storage", "Other (Storage)"),
         Product::Egress => ("Networking", "Other (Networking)"),
@@ -102,7 +102,7 @@ fn description(product: Product) -> &'static str {
 }
 
 /// The category, frequency and description.
-fn category(charge: &DetailedCharge) -> (&'static str, &'static str, &'static str) {
+fn category(charge: &ChargeView) -> (&'static str, &'static str, &'static str) {
     match charge.kind {
         ChargeKind::Usage => ("Usage", "Usage-Based", description(product_of(charge))),
         ChargeKind::Correction => ("Usage", "Usage-Based", "Correction of a run in a closed month"),
@@ -123,7 +123,7 @@ fn hours(run: &ChargedRun) -> String {
 }
 
 /// Without `pricing`, a run's quantity is its time.
-fn unit(charge: &DetailedCharge, pricing: Option<Pricing>) -> String {
+fn unit(charge: &ChargeView, pricing: Option<Pricing>) -> String {
     let Some(pricing) = pricing else { return of_run(charge, |_| "Hours".to_owned()) };
     let name = match pricing.unit {
         InvoiceUnit::ChipHour => "Chip-Hours",
@@ -136,10 +136,10 @@ fn unit(charge: &DetailedCharge, pricing: Option<Pricing>) -> String {
     name.to_owned()
 }
 
-fn provider(charge: &DetailedCharge) -> String {
+fn provider(charge: &ChargeView) -> String {
     text(&charge.provider)
 }
 
-fn project(charge: &DetailedCharge) -> String {
+fn project(charge: &ChargeView) -> String {
     of_run(charge, |run| optional(&run.project))
 }

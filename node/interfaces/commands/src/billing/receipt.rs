@@ -221,9 +221,7 @@ fn show(output: &Output, receipt: &Reply<ReceiptView>) -> Result<(), CliError> {
     describe_time(output, &mut item);
     measure::describe(output, &mut item);
     if matches!(output.format, Format::Table | Format::Wide) {
-        if let Ok(details) = serde_json::from_value(receipt.json.clone()) {
-            super::charging::describe(&mut item, &details);
-        }
+        super::charging::describe(&mut item, receipt);
         if let Some(metered) = &receipt.metered {
             let seconds = |ms: u64, unit: &str| json!(format!("{}.{:03} {unit}-s", ms / 1000, ms % 1000));
             item["core_time"] = seconds(metered.core_ms, "core");

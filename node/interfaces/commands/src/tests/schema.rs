@@ -105,7 +105,7 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<node_api::gateway::ServiceUsage>(crate::service_key::USAGE_COLUMNS, &[]);
     check::<node_api::scheduling::ChangedDecision>(crate::scheduling::CHANGED, &[]);
     check::<node_api::scheduling::RefusedGuest>(crate::scheduling::REFUSED, &[]);
-    check::<node_api::workers::NetworkedWorker>(crate::worker::COLUMNS, &[]);
+    check::<node_api::workers::WorkerView>(crate::worker::COLUMNS, &[]);
     check::<platforms::ServerView>(adapter::SERVERS, &[]);
     check::<platforms::VolumeView>(adapter::VOLUMES, &[]);
     check::<node_api::credit::CreditScore>(crate::credit::SCORES, &[]);

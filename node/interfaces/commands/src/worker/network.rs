@@ -4,7 +4,7 @@ use super::{COLUMNS, path};
 use crate::exit::{CliError, Exit};
 use crate::output::Column;
 use crate::{Context, Extra};
-use node_api::workers::NetworkedWorker;
+use node_api::workers::{WorkerNetwork, WorkerView};
 use reqwest::Method;
 
 pub async fn change(
@@ -14,9 +14,11 @@ pub async fn change(
     context: &Context,
 ) -> Result<Exit, CliError> {
     let client = context.client()?;
-    let mut network = client.get_as::<NetworkedWorker>(&path(worker), Vec::new()).await?.network.clone();
-    network.domain = domain.or(network.domain.take()).filter(|name| !name.is_empty());
-    network.rank_address = address.or(network.rank_address.take()).filter(|address| !address.is_empty());
+    let current = client.get_as::<WorkerView>(&path(worker), Vec::new()).await?;
+    let network = WorkerNetwork {
+        domain: domain.or_else(|| current.domain.clone()).filter(|name| !name.is_empty()),
+        rank_address: address.or_else(|| current.rank_address.clone()).filter(|address| !address.is_empty()),
+    };
     let changed = client.call(Method::PUT, &format!("{}/network", path(worker)), Extra::json(&network)).await?;
     let every: Vec<Column> = COLUMNS.iter().map(|column| Column { wide: false, ..*column }).collect();
     context.output.one(&changed, &every, "name").map(|()| Exit::Ok)

@@ -27,7 +27,6 @@ use cpi::run::RunId;
 use node_alerts::Alerts;
 use node_api::billing::budgets::BudgetView;
 use node_api::problem::{ApiError, Code};
-use node_api::spending::CommittedBudget;
 use node_http::authenticate::Authority;
 use node_storage::{Table, tables};
 use node_tasks::negotiation::NegotiationHandle;
@@ -143,32 +142,30 @@ pub struct Budgets {
 }
 
 /// `claimed` is the figure of `snapshot`, with what open runs and requests claim.
-fn view(budget: &Budget, snapshot: &snapshot::Snapshot, claimed: &Spending) -> CommittedBudget {
+fn view(budget: &Budget, snapshot: &snapshot::Snapshot, claimed: &Spending) -> BudgetView {
     let spending = &snapshot.spending;
     let state = match budget.reached(&snapshot.committed.figure) {
         100 => "used_up",
         80 => "warning",
         _ => "ok",
     };
-    let shown = BudgetView {
+
+    let in_all = |figure: &Spending| figure.of(&budget.project, budget.limit.currency(), None);
+    let spent_micro = budget.spent(spending);
+    let committed_micro = budget.spent(claimed).saturating_sub(spent_micro);
+    BudgetView {
         project: budget.project.clone(),
         currency: budget.limit.currency().to_string(),
         span: span_name(budget.is_monthly).to_owned(),
         month: budget.month(spending).map(|month| month.to_string()),
         hard: budget.is_hard,
         limit_micro: budget.limit.micro(),
-        spent_micro: budget.spent(spending),
+        spent_micro,
         state: state.to_owned(),
-    };
-
-    let in_all = |figure: &Spending| figure.of(&budget.project, budget.limit.currency(), None);
-    let committed_micro = budget.spent(claimed).saturating_sub(shown.spent_micro);
-    CommittedBudget {
         committed_micro,
-        available_micro: shown.limit_micro.saturating_sub(budget.spent(claimed)),
+        available_micro: budget.limit.micro().saturating_sub(budget.spent(claimed)),
         later_micro: in_all(claimed).saturating_sub(in_all(spending)).saturating_sub(committed_micro),
         time_zone: snapshot.committed.calendar.0.iana_name().filter(|_| budget.is_monthly).map(str::to_owned),
-        budget: shown,
     }
 }
 
@@ -240,7 +237,7 @@ impl Budgets {
     }
 
     /// The budgets that `is_wanted` accepts.
-    async fn list(&self, is_wanted: impl Fn(&Budget) -> bool) -> Result<Vec<CommittedBudget>, ApiError> {
+    async fn list(&self, is_wanted: impl Fn(&Budget) -> bool) -> Result<Vec<BudgetView>, ApiError> {
         let mut stored = self.stored.lock().await;
         let budgets: Vec<Budget> = stored.budgets.values().filter(|it| is_wanted(it)).cloned().collect();
         if budgets.is_empty() {
@@ -253,7 +250,7 @@ impl Budgets {
     }
 
     /// Stores a budget. It is enforced when this returns.
-    async fn set(self, mut budget: Budget) -> Result<CommittedBudget, ApiError> {
+    async fn set(self, mut budget: Budget) -> Result<BudgetView, ApiError> {
         self.require_project(&budget.project)?;
         let mut stored = self.stored.lock().await;
         let (snapshot, key) = (self.next_snapshot(&mut stored).await?, key_of(&budget));

@@ -6,10 +6,9 @@ use axum::http::StatusCode;
 use consensus_billing::budget::Budget;
 use consensus_billing::money::{Currency, Money};
 use node_api::access::Permission::Cost;
-use node_api::billing::budgets::BudgetLimit;
+use node_api::billing::budgets::{BudgetLimit, BudgetView};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, FieldError};
-use node_api::spending::CommittedBudget;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
@@ -66,12 +65,12 @@ impl BudgetPath {
 
 /// Lists the budgets of the projects whose cost the caller may read, with what is spent and committed.
 #[utoipa::path(get, path = "/v1/budgets", tag = "budgets", params(BudgetQuery),
-    responses((status = 200, description = "A page", body = Page<CommittedBudget>)))]
+    responses((status = 200, description = "A page", body = Page<BudgetView>)))]
 async fn list(
     Service(budgets): Service<Budgets>,
     caller: Caller,
     Query(query): Query<BudgetQuery>,
-) -> Result<Json<Page<CommittedBudget>>, ApiError> {
+) -> Result<Json<Page<BudgetView>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("budgets {:?}", query.project))?;
     if let Some(project) = &query.project {
         caller.require(Cost, Some(project))?;
@@ -80,17 +79,17 @@ async fn list(
         caller.may(Cost, project) && query.project.as_ref().is_none_or(|wanted| wanted == project)
     };
     let views = budgets.list(is_wanted).await?;
-    Ok(Json(page.cut(views, |view| format!("{}/{}/{}", view.budget.project, view.budget.currency, view.budget.span))))
+    Ok(Json(page.cut(views, |view| format!("{}/{}/{}", view.project, view.currency, view.span))))
 }
 
 /// Returns a budget with what is spent and committed.
 #[utoipa::path(get, path = "/v1/budgets/{project}/{currency}/{span}", tag = "budgets", params(BudgetPath),
-    responses((status = 200, description = "The budget", body = CommittedBudget)))]
+    responses((status = 200, description = "The budget", body = BudgetView)))]
 async fn get(
     Service(budgets): Service<Budgets>,
     caller: Caller,
     Path(path): Path<BudgetPath>,
-) -> Result<Json<CommittedBudget>, ApiError> {
+) -> Result<Json<BudgetView>, ApiError> {
     let wanted = path.budget()?;
     let mut found =
         budgets.list(|budget| key_of(budget) == key_of(&wanted) && caller.may(Cost, &budget.project)).await?;
@@ -100,12 +99,12 @@ async fn get(
 /// Adds or replaces a budget. If it is hard and already used up, the project's runs are stopped.
 #[utoipa::path(put, path = "/v1/budgets/{project}/{currency}/{span}", tag = "budgets", request_body = BudgetLimit,
     params(BudgetPath),
-    responses((status = 200, description = "The budget", body = CommittedBudget)))]
+    responses((status = 200, description = "The budget", body = BudgetView)))]
 async fn set(
     budgets: Result<Service<Budgets>, ApiError>,
     Path(path): Path<BudgetPath>,
     Json(request): Json<BudgetLimit>,
-) -> Result<Json<CommittedBudget>, ApiError> {
+) -> Result<Json<BudgetView>, ApiError> {
     let budget = path.budget()?;
     let limit = Money::new(request.limit_micro.into(), budget.limit.currency().clone())
         .map_err(|error| ApiError::field(FieldError::new("limit_micro", error.to_string())))?;

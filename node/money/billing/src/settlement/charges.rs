@@ -14,7 +14,7 @@ use consensus_billing::run::{Run, Side};
 use consensus_billing::statement::Item;
 use consensus_billing::store::{self, Key};
 use cpi::ids::TaskId;
-use node_api::billing::invoice::{ChargeKind, ChargeView, ChargedRun, DetailedCharge};
+use node_api::billing::invoice::{ChargeKind, ChargeView, ChargedRun};
 use node_api::billing::receipt_id;
 use node_api::billing::statement::{free_time, saturate};
 use node_api::page::{Page, PageRequest};
@@ -48,7 +48,7 @@ impl Settlements {
         (period, selection): (Period, &Selection),
         projects: Option<&[String]>,
         page: &PageRequest,
-    ) -> Result<Page<DetailedCharge>, ApiError> {
+    ) -> Result<Page<ChargeView>, ApiError> {
         let mut items = Vec::new();
         let skipped = match Cursor::parse(page.after.as_deref())? {
             Cursor::Statements(skipped) => skipped,
@@ -62,8 +62,7 @@ impl Settlements {
         };
         let months = if projects.is_none() { self.months()? } else { BTreeMap::new() };
         let selected = months.iter().filter(|(key, _)| self.selects(selection, **key));
-        let rows = selected
-            .flat_map(|(key, month)| self.statement_rows(*key, month).into_iter().map(|row| self.in_zone(month, row)));
+        let rows = selected.flat_map(|(key, month)| self.statement_rows(*key, month));
         let mut rows = rows.skip(skipped);
         let room = page.limit.saturating_sub(items.len());
         items.extend(rows.by_ref().take(room));
@@ -78,7 +77,7 @@ impl Settlements {
         projects: Option<&[String]>,
         mut after: Option<Key>,
         page: &PageRequest,
-        items: &mut Vec<DetailedCharge>,
+        items: &mut Vec<ChargeView>,
     ) -> Result<Option<Key>, ApiError> {
         let (records, mut months) = (&self.accounts.store, BTreeMap::new());
         for _ in 0..SCAN_ROWS.1 / SCAN_ROWS.0 {
@@ -142,6 +141,7 @@ impl Settlements {
             Some(signed) => (signed.statement.from, signed.statement.until),
             None => (self.calendar.start(key.period), self.calendar.end(key.period)),
         };
+        let signed_zone = month.statement.as_ref().map(|signed| signed.statement.time_zone.as_str());
         ChargeView {
             kind,
             period: key.period.to_string(),
@@ -159,14 +159,15 @@ impl Settlements {
             amount_micro: saturate(micro),
             currency: currency.to_string(),
             run: None,
+            time_zone: signed_zone.or(self.calendar.0.iana_name()).map(str::to_owned),
+            user: None,
+            task_name: None,
+            chip_model: None,
+            chip_hours_micro: None,
+            discount_percent_micro: None,
+            list_amount_micro: None,
+            pricing: None,
         }
-    }
-
-    fn in_zone(&self, month: &Month, charge: ChargeView) -> DetailedCharge {
-        let signed = month.statement.as_ref().map(|signed| signed.statement.time_zone.as_str());
-        let mut row = DetailedCharge::from(charge);
-        row.time_zone = signed.or(self.calendar.0.iana_name()).map(str::to_owned);
-        row
     }
 
     fn run_row(
@@ -176,7 +177,7 @@ impl Settlements {
         receipt: &Receipt,
         charge: &Charge,
         part: &Part,
-    ) -> DetailedCharge {
+    ) -> ChargeView {
         let kind = if part.is_revision { ChargeKind::Correction } else { ChargeKind::Usage };
 
         // Each hour is in one row only.
@@ -208,31 +209,29 @@ impl Settlements {
                 _ => None,
             },
         };
-        let view = ChargeView {
+
+        // Thousandths times milliseconds are 3600 times the millionths of an hour.
+        let chip_milli_ms = i128::from(receipt.quantity.chip_milli) * i128::from(billed_ms);
+        ChargeView {
             from: rfc3339(if part.product == Product::CancellationFee { charge.until } else { charge.from }),
             until: rfc3339(charge.until),
             pool: Some(receipt.terms.pool.to_string()),
             class: Some(receipt.terms.class.to_string()),
             run: Some(run),
+            chip_hours_micro: Some(saturate(divide(chip_milli_ms, 3_600))),
+            chip_model: chip_model(receipt),
+            discount_percent_micro: Some(part.discount.0),
+            list_amount_micro: part.discount.undo(part.amount_micro + part.credit_micro).map(saturate),
+            pricing: Some(Pricing {
+                product: part.product,
+                unit: part.unit,
+                quantity_nano: saturate(part.quantity_nano),
+                unit_price_micro: part.price().map(saturate),
+                is_average: part.is_average(),
+                credit_micro: saturate(part.credit_micro),
+            }),
             ..self.row(key, month, kind, part.amount_micro, receipt.amount.currency())
-        };
-
-        let mut row = self.in_zone(month, view);
-        // Thousandths times milliseconds are 3600 times the millionths of an hour.
-        let chip_milli_ms = i128::from(receipt.quantity.chip_milli) * i128::from(billed_ms);
-        row.chip_hours_micro = Some(saturate(divide(chip_milli_ms, 3_600)));
-        row.chip_model = chip_model(receipt);
-        row.discount_percent_micro = Some(part.discount.0);
-        row.list_amount_micro = part.discount.undo(part.amount_micro + part.credit_micro).map(saturate);
-        row.pricing = Some(Pricing {
-            product: part.product,
-            unit: part.unit,
-            quantity_nano: saturate(part.quantity_nano),
-            unit_price_micro: part.price().map(saturate),
-            is_average: part.is_average(),
-            credit_micro: saturate(part.credit_micro),
-        });
-        row
+        }
     }
 
     /// The rows that take the sum of the month's runs to the totals of its invoices.

@@ -11,7 +11,7 @@ use consensus_base::time::Timestamp;
 use consensus_billing::period::{Period, PeriodError};
 use node_api::access::Permission::Cost;
 use node_api::billing::ReceiptSide;
-use node_api::billing::invoice::{DetailedCharge, InvoiceLanguage, InvoiceState, InvoiceView};
+use node_api::billing::invoice::{ChargeView, InvoiceLanguage, InvoiceState, InvoiceView};
 use node_api::billing::payment::{
     NettingProposal, NewPayment, PartnerBalance, PaymentClaim, PaymentStatus, PaymentView,
 };
@@ -252,12 +252,12 @@ async fn invoice_html(
 
 /// Lists a month's charges: each run, and then adjustments, rebates and tax. A project's members see only its runs.
 #[utoipa::path(get, path = "/v1/charges", tag = "settlement", params(ChargeQuery),
-    responses((status = 200, description = "A page", body = Page<DetailedCharge>)))]
+    responses((status = 200, description = "A page", body = Page<ChargeView>)))]
 async fn charges(
     Service(service): Service<Settlements>,
     caller: Caller,
     Query(query): Query<ChargeQuery>,
-) -> Result<Json<Page<DetailedCharge>>, ApiError> {
+) -> Result<Json<Page<ChargeView>>, ApiError> {
     let side = query.side.unwrap_or(ReceiptSide::Buyer);
     if side == ReceiptSide::Provider {
         caller.require(Cost, None)?;

@@ -14,7 +14,7 @@ use consensus_core::negotiation::{self, PriceSchedule, QuoteRequest};
 use consensus_store::Records;
 use cpi::resource::PriceList;
 use jiff::tz::TimeZone;
-use node_api::billing::tariffs::{TariffDetails, TariffView};
+use node_api::billing::tariffs::TariffView;
 use node_api::problem::{ApiError, Code};
 use node_config::Config;
 use node_membership::known::KnownMembers;
@@ -136,7 +136,7 @@ impl TariffService {
     }
 
     /// All tariffs, by name.
-    async fn list(&self) -> Result<Vec<TariffDetails>, ApiError> {
+    async fn list(&self) -> Result<Vec<TariffView>, ApiError> {
         let (pools, stored, now) = (self.currencies().await?, self.stored.lock().await, now());
         let view = |tariff: &Tariff| {
             let state = match pools.get(&tariff.pool).map(String::as_str) {
@@ -146,7 +146,9 @@ impl TariffService {
                 _ => "current",
             };
             let price = &tariff.rates[0].price;
-            let mut details = TariffDetails::from(TariffView {
+            let others = tariff.standard_price("");
+            let classes = tariff.classes().into_iter();
+            TariffView {
                 name: tariff.name.clone(),
                 pool: tariff.pool.clone(),
                 state: state.to_owned(),
@@ -159,22 +161,18 @@ impl TariffService {
                 chip_hour_micro: price.chip_hour_micro,
                 rates: tariff.rates[1..].iter().map(|rate| rate.name.clone()).collect(),
                 text: stored.texts.get(&tariff.name).cloned().unwrap_or_default(),
-            });
-            let others = tariff.standard_price("");
-            (details.server_hour_micro, details.storage_tib_hour_micro) =
-                (others.server_hour_micro, others.storage_tib_hour_micro);
-            details.egress_gib_micro = tariff.egress_gib_micro();
-            details.spot = tariff.spot().map(Into::into);
-            let classes = tariff.classes().into_iter();
-            details.class_prices =
-                classes.map(|class| (class.to_owned(), tariff.standard_price(class).into())).collect();
-            details
+                server_hour_micro: others.server_hour_micro,
+                storage_tib_hour_micro: others.storage_tib_hour_micro,
+                egress_gib_micro: tariff.egress_gib_micro(),
+                spot: tariff.spot().map(Into::into),
+                class_prices: classes.map(|class| (class.to_owned(), tariff.standard_price(class).into())).collect(),
+            }
         };
         Ok(stored.tariffs.iter().map(view).collect())
     }
 
-    async fn get(&self, name: &str) -> Result<TariffDetails, ApiError> {
-        self.list().await?.into_iter().find(|view| view.tariff.name == name).ok_or_else(|| absent(name))
+    async fn get(&self, name: &str) -> Result<TariffView, ApiError> {
+        self.list().await?.into_iter().find(|view| view.name == name).ok_or_else(|| absent(name))
     }
 
     /// Checks what the file alone cannot show: its pool, its currency, its server classes and its partners.

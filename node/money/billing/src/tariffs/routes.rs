@@ -2,7 +2,7 @@
 
 use super::TariffService;
 use axum::http::StatusCode;
-use node_api::billing::tariffs::{TariffDetails, TariffFile};
+use node_api::billing::tariffs::{TariffFile, TariffView};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::ApiError;
 use node_http::extract::{Json, Path, Query, Service};
@@ -15,35 +15,32 @@ pub(crate) fn router() -> OpenApiRouter<AppState> {
 
 /// Lists this region's tariffs by name.
 #[utoipa::path(get, path = "/v1/tariffs", tag = "tariffs", params(PageQuery),
-    responses((status = 200, description = "A page", body = Page<TariffDetails>)))]
+    responses((status = 200, description = "A page", body = Page<TariffView>)))]
 async fn list(
     Service(tariffs): Service<TariffService>,
     Query(query): Query<PageQuery>,
-) -> Result<Json<Page<TariffDetails>>, ApiError> {
+) -> Result<Json<Page<TariffView>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), "tariffs")?;
-    Ok(Json(page.cut(tariffs.list().await?, |view| view.tariff.name.clone())))
+    Ok(Json(page.cut(tariffs.list().await?, |view| view.name.clone())))
 }
 
 /// Returns a tariff with its file.
 #[utoipa::path(get, path = "/v1/tariffs/{tariff}", tag = "tariffs",
     params(("tariff" = String, Path, description = "The tariff's name")),
-    responses((status = 200, description = "The tariff", body = TariffDetails)))]
-async fn get(
-    Service(tariffs): Service<TariffService>,
-    Path(name): Path<String>,
-) -> Result<Json<TariffDetails>, ApiError> {
+    responses((status = 200, description = "The tariff", body = TariffView)))]
+async fn get(Service(tariffs): Service<TariffService>, Path(name): Path<String>) -> Result<Json<TariffView>, ApiError> {
     tariffs.get(&name).await.map(Json)
 }
 
 /// Adds or replaces a tariff, and discards its pool's price signal. Existing runs and offers keep their price.
 #[utoipa::path(put, path = "/v1/tariffs/{tariff}", tag = "tariffs", request_body = TariffFile,
     params(("tariff" = String, Path, description = "The tariff's name, as in its file")),
-    responses((status = 200, description = "The tariff", body = TariffDetails)))]
+    responses((status = 200, description = "The tariff", body = TariffView)))]
 async fn set(
     tariffs: Result<Service<TariffService>, ApiError>,
     Path(name): Path<String>,
     Json(file): Json<TariffFile>,
-) -> Result<Json<TariffDetails>, ApiError> {
+) -> Result<Json<TariffView>, ApiError> {
     let Service(tariffs) = tariffs?;
     tariffs.set(&name, file.text).await?;
     tariffs.get(&name).await.map(Json)

@@ -9,7 +9,7 @@ use cpi::task::job::TaskDocument;
 use cpi::task::{FieldError, Format, ParsedTask, TaskDocumentError, parse_task, resolve_chips, validate_task};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::regions::{check_regions, known_regions, named_regions};
-use node_api::tasks::{DocumentError, DocumentText, DocumentView, DocumentWithDigests, Validation};
+use node_api::tasks::{DocumentError, DocumentText, DocumentView, Validation};
 use node_http::extract::{Json, Path, Service};
 use node_http::state::AppState;
 use node_membership::service::MemberService;
@@ -193,11 +193,11 @@ pub async fn schema() -> Json<serde_json::Value> {
 /// Returns the document with which a task was submitted.
 #[utoipa::path(get, path = "/v1/tasks/{id}/document", tag = "tasks",
     params(("id" = String, Path, description = "The task's id")),
-    responses((status = 200, description = "The document", body = DocumentWithDigests)))]
+    responses((status = 200, description = "The document", body = DocumentView)))]
 pub async fn document(
     Service(service): Service<Arc<TaskService>>,
     Path(id): Path<String>,
-) -> Result<Json<DocumentWithDigests>, ApiError> {
+) -> Result<Json<DocumentView>, ApiError> {
     let id = task_id(&id)?;
     let mut document: TaskDocument = serde_json::from_slice(&service.document(id)?).map_err(|error| {
         ApiError::new(Code::Conflict, format!("this release cannot read the task's document: {error}"))
@@ -210,5 +210,5 @@ pub async fn document(
     let document = crate::checkpoints::ResumeSource::removed_from(&document).into_owned();
 
     let stated_sha256 = service.sha256_names(document.inputs.iter().filter_map(|input| input.digest))?;
-    Ok(Json(DocumentWithDigests { view: DocumentView { yaml: yaml_of(&document), document }, stated_sha256 }))
+    Ok(Json(DocumentView { yaml: yaml_of(&document), document, stated_sha256 }))
 }

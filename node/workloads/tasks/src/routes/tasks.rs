@@ -13,10 +13,9 @@ use node_api::access::{Owner, Permission, Rights};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::places::{DatumPlacesView, PlacesView};
-use node_api::tasks::purchase::PricedPlanView;
 use node_api::tasks::table::{DIRTY_SUFFIX, GIT_COMMIT_HEADER};
 use node_api::tasks::ticket::{TICKET_HEADER, TicketView};
-use node_api::tasks::{ArtifactView, ExplainView, Submitted, TaskView};
+use node_api::tasks::{ArtifactView, ExplainView, PlanView, Submitted, TaskView};
 use node_artifacts::names::{REQUEST_WAIT, prove_sha256};
 use node_artifacts::projects::may_read;
 use node_http::caller::{Caller, Creator};
@@ -201,13 +200,13 @@ async fn check_readable(state: &AppState, caller: &Caller, inputs: Vec<InputArti
 /// Collects offers and refusals for a task without submitting it. Capacity for the best offer is held for a limited
 /// time.
 #[utoipa::path(post, path = "/v1/plans", tag = "tasks", request_body(content = ref("#/components/schemas/TaskSpec")),
-    responses((status = 200, description = "Every offer and every refusal", body = PricedPlanView)))]
+    responses((status = 200, description = "Every offer and every refusal", body = PlanView)))]
 pub async fn plan(
     State(state): State<AppState>,
     service: Result<Service<Arc<TaskService>>, ApiError>,
     creator: Creator,
     body: DocumentBody,
-) -> Result<Json<PricedPlanView>, ApiError> {
+) -> Result<Json<PlanView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit);
     let _slot = admit(&service, &owner).await?;
     let (mut spec, owner, mut hidden) = (body.parse(&state)?, owner?, Vec::new());

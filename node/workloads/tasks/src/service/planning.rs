@@ -16,7 +16,7 @@ use cpi::task::job::{CapacityKind, StartTime};
 use node_api::access::Owner;
 use node_api::spot::{StartView, StartsView};
 use node_api::tasks::PlanView;
-use node_api::tasks::purchase::{PricedPlanView, PurchasePrice, PurchaseView};
+use node_api::tasks::purchase::{PurchasePrice, PurchaseView};
 use std::collections::BTreeMap;
 
 impl TaskService {
@@ -28,13 +28,13 @@ impl TaskService {
         owner: Owner<'_>,
         spec: TaskDocument,
         hidden: &[ContentDigest],
-    ) -> Result<PricedPlanView, TaskError> {
+    ) -> Result<PlanView, TaskError> {
         self.make_plan(owner, spec, hidden, true).await
     }
 
     /// A plan that will not be submitted. It holds nothing, so the task that follows it need not wait for its capacity.
     pub async fn plan_without_hold(&self, owner: Owner<'_>, spec: TaskDocument) -> Result<PlanView, TaskError> {
-        Ok(self.make_plan(owner, spec, &[], false).await?.plan)
+        self.make_plan(owner, spec, &[], false).await
     }
 
     async fn make_plan(
@@ -43,7 +43,7 @@ impl TaskService {
         mut spec: TaskDocument,
         hidden: &[ContentDigest],
         may_hold: bool,
-    ) -> Result<PricedPlanView, TaskError> {
+    ) -> Result<PlanView, TaskError> {
         let project = owner.project;
         self.pin_datasets(project, &mut spec).await?;
         self.plan_environment(project, &mut spec, hidden).await?;
@@ -88,10 +88,10 @@ impl TaskService {
         if let Some(quota) = quota {
             (plan.feasible, plan.reason) = (false, Some((&quota).into()));
         }
-        let mut view = PricedPlanView::new(plan, Some(purchase));
-        view.declared_chips = self.with_declared_chips(&result).await?;
-        view.starts = starts.filter(|_| spec.job.booking.is_none());
-        Ok(view)
+        plan.purchase = Some(purchase);
+        plan.declared_chips = self.with_declared_chips(&result).await?;
+        plan.starts = starts.filter(|_| spec.job.booking.is_none());
+        Ok(plan)
     }
 
     async fn compare_starts(

@@ -120,6 +120,9 @@ pub fn plan_view(plan: &PlanResult, members: &KnownMembers, filter: Option<&Filt
         held_for_s: plan.choice.as_ref().map_or(0, |c| c.hold_ms / 1000),
         took_ms: plan.took_ms,
         weights: None,
+        purchase: None,
+        declared_chips: Vec::new(),
+        starts: None,
     }
 }
 

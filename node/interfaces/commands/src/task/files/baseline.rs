@@ -8,7 +8,7 @@ use adapter_files::archive::Merge;
 use adapter_files::folder::FileIndex;
 use indicatif::ProgressBar;
 use jiff::{SignedDuration, Timestamp};
-use node_api::tasks::{DocumentWithDigests, TaskView};
+use node_api::tasks::{DocumentView, TaskView};
 use reqwest::Method;
 use std::path::Path;
 use std::time::SystemTime;
@@ -44,8 +44,8 @@ pub(super) async fn merge_into(
 
 async fn sent_files(client: &Client, task_path: &str) -> Result<FileIndex, CliError> {
     let view = client.get(&format!("{task_path}/document"), Vec::new()).await?;
-    let DocumentWithDigests { view, stated_sha256 } = serde_json::from_value(view).map_err(anyhow::Error::new)?;
-    let spec = view.document;
+    let DocumentView { document: spec, stated_sha256, .. } =
+        serde_json::from_value(view).map_err(anyhow::Error::new)?;
     // The origin appends the outputs of other tasks, so the index need not be last.
     for folder in spec.job.folders.iter().rev().filter(|folder| folder.path == ".") {
         let bar = ProgressBar::hidden();
