@@ -5,6 +5,7 @@
 
 use adapter_builtin::local::{LocalAdapter, LocalConfig};
 use adapter_contract::contract::{Adapter as _, RunKey, RunRequest, RunState};
+use adapter_contract::role::RunRole;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::Quantity;
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ fn request(number: u64) -> RunRequest {
         max_runtime_ms: 60_000,
         lease_ttl_ms: 60_000,
         freeze_on_lapse: true,
+        role: RunRole::Batch,
     }
 }
 

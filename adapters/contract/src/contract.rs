@@ -22,6 +22,7 @@ use crate::limits::PoolLimits;
 use crate::resources::{
     Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceTag,
 };
+use crate::role::RunRole;
 use crate::ticket::RunnerTicket;
 use crate::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeRequest};
 use async_trait::async_trait;
@@ -67,6 +68,9 @@ pub struct RunRequest {
     pub lease_ttl_ms: u64,
     /// Whether a lapse freezes the run (`on_partition = stop`) or leaves it running (`finish`).
     pub freeze_on_lapse: bool,
+    /// What the run is for.
+    #[serde(default)]
+    pub role: RunRole,
 }
 
 /// Default for stored requests that have no `ranks` field.

@@ -15,7 +15,8 @@ mod ssh;
 mod terminal;
 
 use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
-use adapter_contract::role::{ReplicaNetwork, RunRole, compat};
+use adapter_contract::role::variables::remove_ready_file;
+use adapter_contract::role::{ReplicaNetwork, RunRole};
 use adapter_contract::volume::WORKSPACE_VARIABLE;
 use adapter_stream::SHARED_NETWORK_FILE;
 use nix::sys::resource::{Resource, getrlimit};
@@ -40,6 +41,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The entry server of one run.
 pub struct Entry {
+    role: RunRole,
     variables: BTreeMap<String, Vec<u8>>,
     folder: PathBuf,
     /// Sessions wait for this file, so that they find a workspace's inputs in its home.
@@ -53,11 +55,16 @@ pub struct Entry {
 
 impl Entry {
     /// A server whose commands start with `variables`, in `folder` or in a home volume below it.
-    pub fn new(mut variables: BTreeMap<String, Vec<u8>>, folder: PathBuf, listeners: Listeners) -> Arc<Self> {
+    pub fn new(
+        role: RunRole,
+        mut variables: BTreeMap<String, Vec<u8>>,
+        folder: PathBuf,
+        listeners: Listeners,
+    ) -> Arc<Self> {
         let mut ready_file = None;
-        if let RunRole::Workspace { ready_file: Some(name) } = RunRole::of(&variables) {
+        if let RunRole::Workspace { ready_file: Some(name) } = &role {
             ready_file = Some(folder.join(name));
-            compat::remove_ready_file(&mut variables);
+            remove_ready_file(&mut variables);
         }
 
         let home = variables.get("HOME").map(|home| PathBuf::from(OsStr::from_bytes(home)));
@@ -69,6 +76,7 @@ impl Entry {
 
         let notices = tokio::sync::broadcast::channel(4).0;
         Arc::new(Self {
+            role,
             variables,
             folder,
             ready_file,
@@ -115,7 +123,7 @@ impl Entry {
                 Ok(Box::new(tokio::io::empty()))
             }
             Target::Folder { path } => files::list(self.folder.join(path)).await,
-            Target::File { path } if path == SHARED_NETWORK_FILE => match RunRole::of(&self.variables) {
+            Target::File { path } if path == SHARED_NETWORK_FILE => match &self.role {
                 RunRole::Replica(ReplicaNetwork::Shared(cause)) => Ok(files::with_content(cause.as_bytes())),
                 _ => Ok(files::with_content(&[])),
             },

@@ -4,6 +4,7 @@
 use crate::inner::Inner;
 use crate::{client, job, waiting};
 use adapter_contract::contract::{AdapterError, RunKey, RunRequest};
+use adapter_contract::role::RunRole;
 use adapter_contract::sync::lock;
 use adapter_contract::ticket::RunnerTicket;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
@@ -103,6 +104,7 @@ fn test_pod(inner: &Inner, pool: &str) -> Result<Value, AdapterError> {
         max_runtime_ms: 60_000,
         lease_ttl_ms: 60_000,
         freeze_on_lapse: false,
+        role: RunRole::Batch,
     };
     let none = String::new;
     let ticket = RunnerTicket { run: none(), url: none(), token: none(), ca_pem: none(), linger_ms: 0 };

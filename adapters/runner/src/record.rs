@@ -18,6 +18,7 @@
 use crate::gang::Rank;
 use adapter_contract::contract::{RunEnd, RunKey, RunRequest};
 use adapter_contract::job::RunOptions;
+use adapter_contract::role::reserved_variable;
 use adapter_contract::run_key::{key_of, name_of};
 use adapter_files::log::{self, Part};
 use adapter_files::mirror;
@@ -44,6 +45,7 @@ pub(super) struct GatewayRecord {
     pub version: u8,
     /// The adapter that it belongs to.
     pub adapter: String,
+    #[serde(deserialize_with = "reserved_variable::deserialize_request")]
     pub request: RunRequest,
     /// Never holds secrets on disk.
     #[serde(default)]
@@ -281,6 +283,7 @@ pub(super) fn request_for_test() -> RunRequest {
         max_runtime_ms: 1,
         lease_ttl_ms: 1,
         freeze_on_lapse: false,
+        role: adapter_contract::role::RunRole::Batch,
     }
 }
 
@@ -311,6 +314,40 @@ mod tests {
         assert_eq!(folder.read().unwrap().unwrap().ranks[0].runner, None);
         folder.bind("a").unwrap();
         assert_eq!(folder.read().unwrap().unwrap().ranks[0].runner.as_deref(), Some("a"));
+    }
+
+    #[test]
+    fn a_record_of_any_release_has_its_role() {
+        use adapter_contract::role::{ReplicaNetwork, RunRole};
+        use serde_json::json;
+
+        let replica = json!({ "SERVICE_REPLICA": "0", "SERVICE_OWN_NETWORK": "1" });
+        let workspace = RunRole::Workspace { ready_file: Some(".ready".to_owned()) };
+        let cases = [
+            (Some(json!({ "workspace": { "ready_file": ".ready" } })), json!({}), workspace.clone()),
+            (Some(json!("batch")), replica.clone(), RunRole::Batch),
+            (None, json!({ "CAUSEWAY_RUN_ROLE": "workspace:.ready" }), workspace),
+            (None, json!({ "CAUSEWAY_RUN_ROLE": "batch", "SERVICE_REPLICA": "0" }), RunRole::Batch),
+            (None, replica, RunRole::Replica(ReplicaNetwork::Own)),
+            (None, json!({}), RunRole::Batch),
+        ];
+
+        for (field, env, role) in cases {
+            let mut request = json!(request_for_test());
+            request["env"] = env;
+            request.as_object_mut().unwrap().remove("role");
+            if let Some(field) = field {
+                request["role"] = field;
+            }
+
+            let stored = json!({ "version": 1, "adapter": "a", "request": request }).to_string();
+            let record: GatewayRecord = serde_json::from_str(&stored).unwrap();
+            assert_eq!(record.request.role, role, "{stored}");
+            assert!(!record.request.env.contains_key("CAUSEWAY_RUN_ROLE"));
+
+            let again: GatewayRecord = serde_json::from_slice(&serde_json::to_vec(&record).unwrap()).unwrap();
+            assert_eq!(again.request, record.request);
+        }
     }
 
     #[test]

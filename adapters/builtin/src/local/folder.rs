@@ -25,6 +25,7 @@
 use super::clock;
 use adapter_contract::contract::{RunEnd, RunKey, RunRequest, RunState};
 use adapter_contract::job::RunOptions;
+use adapter_contract::role::reserved_variable;
 use adapter_machine::Grant;
 use cpi::reason::{Reason, ReasonCode};
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,7 @@ pub(crate) const ETC: &str = "etc";
 pub(crate) struct RunRecord {
     /// Format; 1.
     pub version: u8,
+    #[serde(deserialize_with = "reserved_variable::deserialize_request")]
     pub request: RunRequest,
     /// The run's user id; `None` if the node is not root.
     pub uid: Option<u32>,

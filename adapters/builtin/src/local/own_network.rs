@@ -3,12 +3,13 @@
 use super::Network;
 use adapter_contract::contract::RunRequest;
 use adapter_contract::gang::RANKS_VARIABLE;
+use adapter_contract::role::variables::mark_shared_network;
 use adapter_contract::role::{ReplicaNetwork, RunRole};
 use adapter_stream::RANKS_SHARE_NETWORK;
 
 /// Decides once, before the request is stored, so that every step of the run has the same network.
 pub(super) fn drop_if_impossible(of_pool: Network, request: &mut RunRequest, has_namespaces: bool) {
-    if !RunRole::of(&request.env).wants_own_network() || of_pool != Network::Host {
+    if !request.role.wants_own_network() || of_pool != Network::Host {
         return;
     }
 
@@ -21,14 +22,15 @@ pub(super) fn drop_if_impossible(of_pool: Network, request: &mut RunRequest, has
     };
 
     if let Some(cause) = obstacle {
-        RunRole::Replica(ReplicaNetwork::Shared(cause)).assign(&mut request.env);
+        mark_shared_network(&mut request.env, &cause);
+        request.role = RunRole::Replica(ReplicaNetwork::Shared(cause));
     }
 }
 
 /// The network of a run. It is never more open than that of its pool.
 pub(super) fn network_of(of_pool: Network, request: &RunRequest) -> Network {
     match of_pool {
-        Network::Host if RunRole::of(&request.env).wants_own_network() => Network::Outbound,
+        Network::Host if request.role.wants_own_network() => Network::Outbound,
         network => network,
     }
 }

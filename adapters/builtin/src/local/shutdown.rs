@@ -109,7 +109,7 @@ fn has_ended(run: &RunFolder) -> bool {
 }
 
 fn is_replica(run: &RunFolder) -> bool {
-    run.read_record().is_ok_and(|record| matches!(RunRole::of(&record.request.env), RunRole::Replica(_)))
+    run.read_record().is_ok_and(|record| matches!(record.request.role, RunRole::Replica(_)))
 }
 
 fn interrupt(run: &RunFolder, grace_ms_max: u64) -> io::Result<()> {

@@ -318,6 +318,7 @@ fn resolve(path: &Path) -> io::Result<PathBuf> {
 mod tests {
     use super::*;
     use crate::Listeners;
+    use adapter_contract::role::RunRole;
     use std::os::unix::ffi::OsStrExt as _;
 
     fn request(kind: u8, text: &[u8], numbers: &[u32]) -> Vec<u8> {
@@ -328,7 +329,7 @@ mod tests {
     }
 
     fn session(folder: &Path) -> Sftp {
-        Sftp::new(Entry::new(BTreeMap::new(), folder.to_owned(), Listeners::Loopback))
+        Sftp::new(Entry::new(RunRole::Batch, BTreeMap::new(), folder.to_owned(), Listeners::Loopback))
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! What a checkpoint records about an entry beyond a plain tar header: nanoseconds, hard links and holes.
 //!
-//! Every name of a file has its whole content, zeros included, and the attributes use bits that other readers ignore.
-//! Release 0.4.0 and `tar` therefore read a checkpoint as plain copies with times in whole seconds.
+//! Every name of a file has its whole content, zeros included, and a tar header has the attributes in its device numbers.
+//! `tar` ignores those, and reads a checkpoint as plain copies with times in whole seconds.
 
 use std::fs::File;
 use std::io::{self, Read as _};

@@ -1,23 +1,26 @@
-//! The encoding of a folder's entries. A manifest stays encoded in memory, at about 120 bytes for a small file.
+//! The encoding of a folder's entries. A manifest stays encoded in memory, at about 125 bytes for a small file.
 //!
 //! A `FolderManifest` lists `Entry`s in the order in which they are unpacked, and decodes them as it is iterated. An
 //! entry's `Content` refers to `Chunk`s by digest and holds no file data, so folders can share chunks. Small files
 //! share a pack chunk. `parse` validates untrusted bytes, and `push` leaves the manifest unchanged after an error.
 //!
-//! The folder's tar stream is generated from the manifest and its chunks. A stored folder is named by the digest of
-//! that stream, so the bytes of an entry's tar header must never change.
+//! The folder's tar stream is generated from the manifest and its chunks. A stored folder is named by a hash of that
+//! stream or of the manifest, so an entry's tar header must never change, and a parsed manifest keeps its bytes.
 //!
 //! ```text
-//! manifest  "\0CWTREE1", entries                    numbers are big-endian
-//! entry     path, mode: u32, mtime: u64, inherited: u8, has writer: u8, writer: u32, kind: u8, and by kind:
-//!           0 folder   1 link: target   2 file: count: u32, chunks   3 packed: pack chunk, offset: u32, file chunk
-//! path      length: u16, bytes
-//! chunk     SHA-256, length: u32
+//! manifest    "\0CWTREE2", entries                    numbers are big-endian
+//! entry       path, mode: u32, mtime: u64, inherited: u8, writer, attributes, content
+//! writer      present: u8, and if so: rank: u32
+//! attributes  present: u8, and if so: nanoseconds: u32, linked: u8, sparse: u8, in header: u8
+//! content     kind: u8, and by kind:
+//!             0 folder   1 link: target   2 file: count: u32, chunks   3 packed: pack chunk, offset: u32, file chunk
+//! path        length: u16, bytes
+//! chunk       SHA-256, length: u32
 //! ```
 //!
-//! An entry's attributes are where release 0.4.0 ignores them. The 23 bits above the permissions in `mode` hold
-//! `ATTRIBUTES_BASE + microseconds * 8 + flags`. The last three digits of the nanoseconds are in `writer` if the entry
-//! has no writer, and are lost otherwise.
+//! Manifests of [`version1`] are read too.
+
+mod version1;
 
 use super::entry::BLOCK_BYTES;
 use super::{Content, Entry, decode_chunks, encode_chunks, invalid};
@@ -32,12 +35,9 @@ use std::path::{Component, PathBuf};
 /// Enough for four million small files, or 14 TiB in large ones.
 pub const MANIFEST_BYTES_MAX: u64 = 512 << 20;
 /// No tar archive with entries begins with a zero byte.
-const MAGIC: &[u8; 8] = b"\0CWTREE1";
+const MAGIC: &[u8; 8] = b"\0CWTREE2";
 const PATH_BYTES_MAX: usize = 16 << 10;
-
-const PERMISSION_BITS: u32 = 9;
-/// The values from here to the largest of 23 bits are attributes. No tar archive has such a mode.
-const ATTRIBUTES_BASE: u32 = (1 << 23) - 8_000_000;
+const NANOS_PER_SECOND: u32 = 1_000_000_000;
 
 const FOLDER: u8 = 0;
 const LINK: u8 = 1;
@@ -69,17 +69,21 @@ impl Default for FolderManifest {
 impl FolderManifest {
     /// Whether a file that begins with `head`, 8 bytes or more, is a manifest.
     pub fn is_manifest(head: &[u8]) -> bool {
-        head.starts_with(MAGIC)
+        head.starts_with(MAGIC) || head.starts_with(version1::MAGIC)
     }
 
     /// Validates an untrusted manifest.
     pub fn parse(bytes: Vec<u8>) -> io::Result<Self> {
         check_length(bytes.len())?;
-        let mut decoder = Decoder(bytes.strip_prefix(MAGIC).ok_or_else(|| invalid("not a folder manifest"))?);
+        if !Self::is_manifest(&bytes) {
+            return Err(invalid("not a folder manifest"));
+        }
 
+        let decode = decoder_for(&bytes);
+        let mut decoder = Decoder(&bytes[MAGIC.len()..]);
         let mut totals = Self::default();
         while !decoder.0.is_empty() {
-            let entry = decoder.entry().ok_or_else(|| invalid("an entry of the folder manifest is malformed"))?;
+            let entry = decode(&mut decoder).ok_or_else(|| invalid("an entry of the folder manifest is malformed"))?;
             validate(&entry)?;
             totals.count(&entry);
         }
@@ -95,8 +99,15 @@ impl FolderManifest {
         self.bytes.reserve_exact(bytes.min(MANIFEST_BYTES_MAX as usize));
     }
 
-    /// Appends an entry. After an error the manifest is unchanged.
+    /// Appends an entry, which converts a manifest of version 1. After an error the manifest is unchanged.
     pub fn push(&mut self, entry: &Entry) -> io::Result<()> {
+        if self.bytes.starts_with(version1::MAGIC) {
+            let mut converted = Self::default();
+            self.entries().chain([entry.clone()]).try_for_each(|entry| converted.push(&entry))?;
+            *self = converted;
+            return Ok(());
+        }
+
         validate(entry)?;
         let encoded = encode(entry);
         check_length(self.bytes.len() + encoded.len())?;
@@ -130,15 +141,16 @@ impl FolderManifest {
 
     /// The entries, each with its position for [`Self::entry_at`].
     pub fn positioned_entries(&self) -> impl Iterator<Item = (usize, Entry)> + '_ {
+        let decode = decoder_for(&self.bytes);
         let mut decoder = Decoder(&self.bytes[MAGIC.len()..]);
         std::iter::from_fn(move || {
             let position = self.bytes.len() - decoder.0.len();
-            Some((position, decoder.entry()?))
+            Some((position, decode(&mut decoder)?))
         })
     }
 
     pub fn entry_at(&self, position: usize) -> Option<Entry> {
-        Decoder(self.bytes.get(position..)?).entry()
+        decoder_for(&self.bytes)(&mut Decoder(self.bytes.get(position..)?))
     }
 
     /// The distinct chunks, in the order of their first use.
@@ -171,6 +183,11 @@ impl FolderManifest {
     }
 }
 
+/// The function that decodes one entry of this manifest.
+fn decoder_for(manifest: &[u8]) -> fn(&mut Decoder<'_>) -> Option<Entry> {
+    if manifest.starts_with(version1::MAGIC) { version1::decode } else { decode }
+}
+
 fn check_length(bytes: usize) -> io::Result<()> {
     if bytes as u64 > MANIFEST_BYTES_MAX {
         let why = format!("the folder has too many files: its manifest exceeds {MANIFEST_BYTES_MAX} bytes");
@@ -186,6 +203,10 @@ fn validate(entry: &Entry) -> io::Result<()> {
         return Err(invalid(format!("{:?} is not a relative path inside the folder", entry.path)));
     }
 
+    if entry.attributes.is_some_and(|attributes| attributes.nanos >= NANOS_PER_SECOND) {
+        return Err(invalid(format!("{:?} has an invalid modification time", entry.path)));
+    }
+
     let is_valid = match &entry.content {
         Content::Folder => true,
         Content::Link(_) => is_name(entry.target()),
@@ -198,25 +219,33 @@ fn validate(entry: &Entry) -> io::Result<()> {
 }
 
 fn encode(entry: &Entry) -> Vec<u8> {
-    let mode = entry.attributes.map_or(entry.mode, |attributes| {
-        let value = ATTRIBUTES_BASE + attributes.nanos / 1000 * 8 + attributes.flags();
-        (value << PERMISSION_BITS) | (entry.mode & 0o777)
-    });
-    let last_digits = entry.attributes.map_or(0, |attributes| attributes.nanos % 1000);
-
     let mut out = Vec::with_capacity(256);
     encode_path(&mut out, entry.name());
-    out.extend_from_slice(&mode.to_be_bytes());
+    out.extend_from_slice(&entry.mode.to_be_bytes());
     out.extend_from_slice(&entry.mtime.to_be_bytes());
     out.push(entry.is_inherited.into());
-    out.push(entry.writer.is_some().into());
-    out.extend_from_slice(&entry.writer.unwrap_or(last_digits).to_be_bytes());
 
+    out.push(entry.writer.is_some().into());
+    if let Some(rank) = entry.writer {
+        out.extend_from_slice(&rank.to_be_bytes());
+    }
+
+    out.push(entry.attributes.is_some().into());
+    if let Some(Attributes { nanos, is_linked, is_sparse, is_in_header }) = entry.attributes {
+        out.extend_from_slice(&nanos.to_be_bytes());
+        out.extend([is_linked, is_sparse, is_in_header].map(u8::from));
+    }
+
+    encode_content(&mut out, entry);
+    out
+}
+
+fn encode_content(out: &mut Vec<u8>, entry: &Entry) {
     match &entry.content {
         Content::Folder => out.push(FOLDER),
         Content::Link(_) => {
             out.push(LINK);
-            encode_path(&mut out, entry.target());
+            encode_path(out, entry.target());
         }
         Content::File(chunks) => {
             out.push(FILE);
@@ -230,7 +259,6 @@ fn encode(entry: &Entry) -> Vec<u8> {
             out.extend_from_slice(&file.to_entry());
         }
     }
-    out
 }
 
 fn encode_path(out: &mut Vec<u8>, path: &[u8]) {
@@ -270,15 +298,17 @@ impl<'a> Decoder<'a> {
         Some(PathBuf::from(OsStr::from_bytes(self.bytes(length.into())?)))
     }
 
-    fn entry(&mut self) -> Option<Entry> {
-        let path = self.path()?;
-        let mode = self.number()?;
-        let mtime = u64::from_be_bytes(self.array()?);
-        let is_inherited = self.flag()?;
-        let has_writer = self.flag()?;
-        let rank = self.number()?;
+    fn attributes(&mut self) -> Option<Attributes> {
+        Some(Attributes {
+            nanos: self.number()?,
+            is_linked: self.flag()?,
+            is_sparse: self.flag()?,
+            is_in_header: self.flag()?,
+        })
+    }
 
-        let content = match u8::from_be_bytes(self.array()?) {
+    fn content(&mut self) -> Option<Content> {
+        Some(match u8::from_be_bytes(self.array()?) {
             FOLDER => Content::Folder,
             LINK => Content::Link(self.path()?),
             FILE => {
@@ -287,13 +317,18 @@ impl<'a> Decoder<'a> {
             }
             PACKED => Content::Packed { pack: self.chunk()?, offset: self.number()?, file: self.chunk()? },
             _ => return None,
-        };
-
-        let attributes = (mode >> PERMISSION_BITS).checked_sub(ATTRIBUTES_BASE).map(|value| {
-            let last_digits = if has_writer { 0 } else { rank % 1000 };
-            Attributes::from_flags(value / 8 * 1000 + last_digits, value % 8)
-        });
-        let mode = if attributes.is_some() { mode & 0o777 } else { mode };
-        Some(Entry { path, mode, mtime, writer: has_writer.then_some(rank), is_inherited, content, attributes })
+        })
     }
+}
+
+fn decode(decoder: &mut Decoder<'_>) -> Option<Entry> {
+    let path = decoder.path()?;
+    let mode = decoder.number()?;
+    let mtime = u64::from_be_bytes(decoder.array()?);
+    let is_inherited = decoder.flag()?;
+    let writer = if decoder.flag()? { Some(decoder.number()?) } else { None };
+    let attributes = if decoder.flag()? { Some(decoder.attributes()?) } else { None };
+    let content = decoder.content()?;
+
+    Some(Entry { path, mode, mtime, writer, is_inherited, content, attributes })
 }

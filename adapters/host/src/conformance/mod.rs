@@ -20,6 +20,7 @@ pub use chips::drives;
 pub use pace::Pace;
 
 use adapter_contract::contract::{Adapter, RunKey, RunRequest};
+use adapter_contract::role::RunRole;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::{ChipKind, Quantity};
 use futures::future::BoxFuture;
@@ -333,6 +334,7 @@ impl<'a> Suite<'a> {
             max_runtime_ms: 60_000,
             lease_ttl_ms: 60_000,
             freeze_on_lapse: true,
+            role: RunRole::Batch,
         }
     }
 }

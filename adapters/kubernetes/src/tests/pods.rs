@@ -6,6 +6,7 @@ use crate::config::Config;
 use crate::job::{self, JobContext};
 use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::job::{AVOID_HOSTS_VARIABLE, GRACE_VARIABLE, SAVES_CHECKPOINTS_VARIABLE};
+use adapter_contract::role::RunRole;
 use adapter_contract::ticket::RunnerTicket;
 use adapter_rules::Rules;
 use cpi::reason::ReasonCode;
@@ -30,6 +31,7 @@ fn request(chip_milli: u64) -> RunRequest {
         max_runtime_ms: 600_000,
         lease_ttl_ms: 1,
         freeze_on_lapse: true,
+        role: RunRole::Batch,
     }
 }
 

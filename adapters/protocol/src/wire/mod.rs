@@ -8,6 +8,7 @@ mod folders;
 mod host;
 mod jobs;
 mod machines;
+mod role;
 mod tasks;
 mod tether;
 pub mod tunnel;
@@ -18,6 +19,7 @@ pub use fault::{fault_of, reason_from_wire, reason_to_wire, status_of};
 pub use folders::{MOUNTS_VARIABLE, read_mounts, write_mounts};
 pub use jobs::{features_of, sending_ms};
 pub use machines::resource_of;
+pub use role::{read_role, write_role};
 pub(crate) use tasks::digest;
 pub use tether::{Tether, TetherEnd};
 

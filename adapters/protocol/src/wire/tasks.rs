@@ -1,7 +1,7 @@
 //! Conversions between contract and wire types for runs, pools and logs.
 
 use super::fault::{reason_from_wire, reason_to_wire};
-use super::{LOG_CHUNK_BYTES_MAX, WireError, list, proto, required, text};
+use super::{LOG_CHUNK_BYTES_MAX, WireError, list, proto, read_role, required, text, write_role};
 use adapter_contract::contract::{
     AdapterDescription, AdapterHealth, LogChunk, LogStream, OutputFound, RunEnd, RunInput, RunKey, RunOutput,
     RunRequest, RunState, RunStatus, RunVolume, Usage,
@@ -56,6 +56,10 @@ impl From<RunRequest> for proto::SubmitRequest {
             let RunVolume { name, path, size_bytes } = volume;
             proto::RunVolume { name, path, size_bytes }
         };
+
+        let mut env = run.env.into_iter().collect();
+        let role = write_role(run.role, &mut env);
+
         Self {
             key: Some(run.key.into()),
             pool: run.pool,
@@ -63,7 +67,7 @@ impl From<RunRequest> for proto::SubmitRequest {
             need: Some(run.need.into()),
             command: run.command,
             image: run.image,
-            env: run.env.into_iter().collect(),
+            env,
             inputs: run.inputs.into_iter().map(input).collect(),
             outputs: run.outputs.into_iter().map(output).collect(),
             max_runtime_ms: run.max_runtime_ms,
@@ -72,6 +76,7 @@ impl From<RunRequest> for proto::SubmitRequest {
             desk: None,
             volumes: run.volumes.into_iter().map(volume).collect(),
             ranks: run.ranks,
+            role: Some(role),
         }
     }
 }
@@ -117,6 +122,10 @@ impl TryFrom<proto::SubmitRequest> for RunRequest {
             let path = text("volumes.path", volume.path)?;
             Ok(RunVolume { name: volume.name, path, size_bytes: volume.size_bytes })
         };
+
+        let mut env = run.env;
+        let role = read_role(run.role, &mut env);
+
         Ok(Self {
             key: required("key", run.key)?.try_into()?,
             pool: text("pool", run.pool)?,
@@ -127,7 +136,7 @@ impl TryFrom<proto::SubmitRequest> for RunRequest {
             // An argument may be a whole script, so only the message size limits it.
             command: run.command,
             image: run.image.map(|image| text("image", image)).transpose()?,
-            env: run.env.into_iter().collect(),
+            env: env.into_iter().collect(),
             // Each large file of a folder is an input, so only the message size limits their number.
             inputs: run.inputs.into_iter().map(input).collect::<Result<_, WireError>>()?,
             outputs: list("outputs", run.outputs, output)?,
@@ -135,6 +144,7 @@ impl TryFrom<proto::SubmitRequest> for RunRequest {
             max_runtime_ms: run.max_runtime_ms,
             lease_ttl_ms: run.lease_ttl_ms,
             freeze_on_lapse: run.freeze_on_lapse,
+            role,
         })
     }
 }

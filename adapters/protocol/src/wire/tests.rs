@@ -5,6 +5,7 @@ use adapter_contract::contract::{
     AdapterError, RunEnd, RunKey, RunOutput, RunRequest, RunState, RunStatus, RunVolume, Usage,
 };
 use adapter_contract::resources::{Resource, ResourceState, ResourceTag};
+use adapter_contract::role::{ReplicaNetwork, RunRole};
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
@@ -30,6 +31,7 @@ fn request() -> RunRequest {
         max_runtime_ms: u64::MAX,
         lease_ttl_ms: 1,
         freeze_on_lapse: true,
+        role: RunRole::Batch,
     }
 }
 
@@ -40,6 +42,44 @@ fn a_request_round_trips() {
     let mut wrong = there;
     wrong.volumes[0].name = "../up".to_owned();
     assert_eq!(RunRequest::try_from(wrong).unwrap_err().field, "volumes.name");
+}
+
+#[test]
+fn a_role_round_trips_in_its_field_and_in_the_variable_of_0_5() {
+    let cause = "slirp4netns: not found".to_owned();
+    let roles = [
+        (RunRole::Batch, "batch"),
+        (RunRole::Replica(ReplicaNetwork::Pool), "replica"),
+        (RunRole::Replica(ReplicaNetwork::Own), "replica-own-network"),
+        (RunRole::Replica(ReplicaNetwork::Shared(cause)), "replica-shared-network:slirp4netns: not found"),
+        (RunRole::Workspace { ready_file: None }, "workspace"),
+        (RunRole::Workspace { ready_file: Some(".ready".to_owned()) }, "workspace:.ready"),
+        (RunRole::Snapshot { streamed_output: Some("volume.tar".to_owned()) }, "snapshot:volume.tar"),
+    ];
+
+    for (role, text) in roles {
+        let run = RunRequest { role, ..request() };
+        let sent = proto::SubmitRequest::from(run.clone());
+        assert_eq!(sent.env["CAUSEWAY_RUN_ROLE"], text);
+
+        let without_field = proto::SubmitRequest { role: None, ..sent.clone() };
+        assert_eq!(RunRequest::try_from(without_field), Ok(run.clone()));
+        assert_eq!(RunRequest::try_from(sent), Ok(run));
+    }
+}
+
+#[test]
+fn a_tasks_variables_do_not_change_its_role() {
+    let mut run = request();
+    run.env.insert("SERVICE_OWN_NETWORK".to_owned(), "1".to_owned());
+    let expected = run.clone();
+    run.env.insert("CAUSEWAY_RUN_ROLE".to_owned(), "replica".to_owned());
+
+    let mut sent = proto::SubmitRequest::from(run);
+    assert_eq!(sent.env["CAUSEWAY_RUN_ROLE"], "batch");
+
+    sent.env.insert("CAUSEWAY_RUN_ROLE".to_owned(), "replica".to_owned());
+    assert_eq!(RunRequest::try_from(sent), Ok(expected));
 }
 
 #[test]

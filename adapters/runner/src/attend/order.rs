@@ -3,16 +3,19 @@
 use crate::config::GatewayConfig;
 use crate::proto;
 use crate::record::GatewayRecord;
-use std::collections::BTreeMap;
+use adapter_protocol::wire::write_role;
+use std::collections::HashMap;
 
 pub(super) fn build(record: &GatewayRecord, config: &GatewayConfig) -> proto::Order {
     let request = &record.request;
-    let mut env: BTreeMap<String, String> = request.env.clone();
+    let mut env: HashMap<String, String> = request.env.clone().into_iter().collect();
     env.extend(adapter_builtin::command::variables::reserved(request));
+    let role = write_role(request.role.clone(), &mut env);
 
     proto::Order {
         command: request.command.clone(),
-        env: env.into_iter().collect(),
+        env,
+        role: Some(role),
         inputs: request
             .inputs
             .iter()

@@ -15,6 +15,7 @@ use crate::jobs::RUNNER_FEATURES;
 use crate::{MESSAGE_BYTES_MAX, PIECE_BYTES_MAX, RUN_PROTOCOL, proto};
 use adapter_contract::job::RunOptions;
 use adapter_files::log::Part;
+use adapter_protocol::wire::read_role;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
 use futures::future::OptionFuture;
@@ -315,7 +316,9 @@ impl Session<'_> {
     ) -> Result<Result<Job, String>, String> {
         let reports = self.progress;
         if preparation.is_none() {
-            let order = order.ok_or("received Welcome without an order")?;
+            let mut order = order.ok_or("received Welcome without an order")?;
+            order.role = Some(read_role(order.role.take(), &mut order.env).into());
+
             let mut options =
                 RunOptions::try_from(order.options.clone().unwrap_or_default()).map_err(|e| e.to_string())?;
             match self.fetch(&order, &arrivals::streamed(&order, &options)).await? {

@@ -3,6 +3,7 @@
 use super::platform::has_pod_network;
 use adapter_builtin::NetworkHolder;
 use adapter_builtin::command::variables::Variables;
+use adapter_contract::role::variables::mark_shared_network;
 use adapter_contract::role::{ReplicaNetwork, RunRole};
 use adapter_stream::RANKS_SHARE_NETWORK;
 use std::io;
@@ -17,15 +18,24 @@ pub(super) fn holder() -> Option<&'static NetworkHolder> {
     HOLDER.get()
 }
 
-/// Makes `command` start in a network of its own if `variables` ask for one. If that is impossible, they get the cause.
-pub(super) fn provide(command: &mut Command, variables: &mut Variables, work: &Path, is_gang: bool) {
-    if !RunRole::of(&*variables).wants_own_network() || has_pod_network() {
+/// Makes `command` start in a network of its own if `role` asks for one. If that is impossible, `role` and
+/// `variables` get the cause.
+pub(super) fn provide(
+    command: &mut Command,
+    role: &mut RunRole,
+    variables: &mut Variables,
+    work: &Path,
+    is_gang: bool,
+) {
+    if !role.wants_own_network() || has_pod_network() {
         return;
     }
 
     let outcome = if is_gang { Err(io::Error::other(RANKS_SHARE_NETWORK)) } else { create(command, variables, work) };
     if let Err(cause) = outcome {
-        RunRole::Replica(ReplicaNetwork::Shared(cause.to_string())).assign(variables);
+        let cause = cause.to_string();
+        mark_shared_network(variables, &cause);
+        *role = RunRole::Replica(ReplicaNetwork::Shared(cause));
     }
 }
 

@@ -4,6 +4,7 @@ pub mod training;
 
 use adapter_builtin::local::{LocalAdapter, LocalConfig};
 use adapter_contract::contract::{Adapter as _, RunEnd, RunKey, RunRequest, RunState};
+use adapter_contract::role::RunRole;
 use adapter_host::conformance::CaseResult;
 use adapter_host::conformance::results::{BackendResults, Exceptions, complaints};
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
@@ -97,6 +98,7 @@ pub fn request(command: &[&str]) -> RunRequest {
         max_runtime_ms: 60_000,
         lease_ttl_ms: 60_000,
         freeze_on_lapse: true,
+        role: RunRole::Batch,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Helpers that connect the plugin to the cluster and submit runs.
 
 use adapter_contract::contract::{Adapter, RunEnd, RunKey, RunRequest, RunState};
+use adapter_contract::role::RunRole;
 use adapter_contract::vault::{Secret, Vault};
 use adapter_host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
 use adapter_runner::{GatewayConfig, RunnerGateway};
@@ -159,6 +160,7 @@ pub fn request(command: &[&str]) -> RunRequest {
         max_runtime_ms: limit_ms,
         lease_ttl_ms: limit_ms,
         freeze_on_lapse: true,
+        role: RunRole::Batch,
     }
 }
 

@@ -93,7 +93,7 @@ async fn a_replica_has_a_network_of_its_own() {
         open('listens', 'w')\nwhile True: own.accept()[0].sendall(b'hello')"
     );
     let mut run = request(&["python3", "-c", &server]);
-    RunRole::Replica(ReplicaNetwork::Own).assign(&mut run.env);
+    run.role = RunRole::Replica(ReplicaNetwork::Own);
     accept(&gateway, &run);
     let _runner = start(&gateway, &run.key, dir.path());
     is(&gateway, &run.key, RunState::Running).await;
@@ -117,7 +117,7 @@ async fn a_replica_with_ranks_reports_that_it_shares_the_network() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = open_gateway(dir.path()).await;
     let mut run = gang("echo up; exec sleep 600");
-    RunRole::Replica(ReplicaNetwork::Own).assign(&mut run.env);
+    run.role = RunRole::Replica(ReplicaNetwork::Own);
     accept(&gateway, &run);
     let _runners = [0, 1].map(|rank| start_rank(&gateway, &run.key, dir.path(), rank));
     is(&gateway, &run.key, RunState::Running).await;

@@ -45,7 +45,7 @@ async fn run(folder: &Path, script: &str, store: Arc<dyn StoreLink>) -> RunEnd {
     let mut asked = request(&["sh", "-c", script]);
     asked.outputs = vec![RunOutput { path: "out".into(), optional: false }];
     asked.env.insert(CHUNKS_VARIABLE.to_owned(), "run".to_owned());
-    RunRole::Snapshot { streamed_output: Some("out".to_owned()) }.assign(&mut asked.env);
+    asked.role = RunRole::Snapshot { streamed_output: Some("out".to_owned()) };
     accept(&gateway, &asked);
     gateway.attach_store(asked.key, &store);
 

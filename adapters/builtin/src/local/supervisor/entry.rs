@@ -6,6 +6,7 @@
 use super::sys;
 use crate::command::variables::Variables;
 use crate::local::{Network, folder};
+use adapter_contract::role::RunRole;
 use adapter_entry::{Entry, Listeners, Ranks};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::SigSet;
@@ -42,7 +43,7 @@ impl EntrySocket {
     }
 
     /// Call this just before the `exec`. It forks twice, because a command may wait for all its children.
-    pub fn start_server(&self, variables: &mut Variables, network: Network) {
+    pub fn start_server(&self, role: &RunRole, variables: &mut Variables, network: Network) {
         let ranks = Ranks::prepare(variables).unwrap_or_else(|error| {
             eprintln!("causeway: causeway-ssh and causeway-mpirun are not available: {error}");
             None
@@ -55,7 +56,7 @@ impl EntrySocket {
             Ok(None) => {
                 // The server has a copy of the supervisor's memory, with credentials that the command does not get.
                 if nix::sys::prctl::set_dumpable(false).is_ok() && matches!(sys::fork(), Ok(None)) {
-                    sys::exit_after(|| i32::from(self.serve(variables, network, ranks).is_err()));
+                    sys::exit_after(|| i32::from(self.serve(role, variables, network, ranks).is_err()));
                 }
                 sys::exit_now(0)
             }
@@ -63,7 +64,7 @@ impl EntrySocket {
         }
     }
 
-    fn serve(&self, variables: &Variables, network: Network, ranks: Option<Ranks>) -> io::Result<()> {
+    fn serve(&self, role: &RunRole, variables: &Variables, network: Network, ranks: Option<Ranks>) -> io::Result<()> {
         self.detach()?;
 
         // A socket that does not listen yet cannot be polled.
@@ -79,7 +80,7 @@ impl EntrySocket {
 
         let listeners =
             if network == Network::Host { Listeners::OwnedBy(visible_processes) } else { Listeners::Loopback };
-        let entry = Entry::new(variables.clone(), std::env::current_dir()?, listeners);
+        let entry = Entry::new(role.clone(), variables.clone(), std::env::current_dir()?, listeners);
         entry.serve_blocking(self.socket.try_clone()?.into(), ranks)
     }
 

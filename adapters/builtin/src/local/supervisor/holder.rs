@@ -15,6 +15,7 @@ use crate::command::variables::Variables;
 use crate::local::Network;
 use crate::local::pids::Descent;
 use adapter_contract::attach::{AttachError, RunStream, Target};
+use adapter_contract::role::{ReplicaNetwork, RunRole};
 use adapter_entry::{Entry, Listeners};
 use adapter_machine::SandboxOptions;
 use adapter_stream::Carrier;
@@ -119,7 +120,8 @@ impl NetworkHolder {
 
         let variables = std::env::vars_os();
         let variables = variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_vec())));
-        let entry = Entry::new(variables.collect(), std::env::current_dir()?, Listeners::Loopback);
+        let role = RunRole::Replica(ReplicaNetwork::Own);
+        let entry = Entry::new(role, variables.collect(), std::env::current_dir()?, Listeners::Loopback);
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -2,6 +2,7 @@
 
 use super::{console, script};
 use adapter_contract::contract::{RunKey, RunRequest, RunVolume};
+use adapter_contract::role::RunRole;
 use adapter_contract::ticket::RunnerTicket;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::{GIB, Quantity};
@@ -55,6 +56,7 @@ fn run(command: &str, max_runtime_ms: u64) -> String {
         max_runtime_ms,
         lease_ttl_ms: 0,
         freeze_on_lapse: false,
+        role: RunRole::Batch,
     };
     boot(dir.path(), &script::with_console("tag", &scratch(dir.path()), &request).replace(" -k 5 ", " -k 0.1 "))
 }

@@ -10,6 +10,7 @@ use adapter_builtin::command::fabric;
 use adapter_builtin::command::port::Port;
 use adapter_builtin::command::variables::{Variables, add_defaults, add_task};
 use adapter_contract::job::RunOptions;
+use adapter_contract::role::RunRole;
 use adapter_contract::ticket::{
     CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RELAY_VARIABLE, RUN_VARIABLE,
     TOKEN_VARIABLE, URL_VARIABLE, VOLUMES_VARIABLE,
@@ -77,7 +78,8 @@ pub(super) fn launch(
     raise_soft_limits();
     // A replica's namespaces copy the runner's mounts, so this comes first.
     let passwd_outcome = setting.mounts.as_ref().map(|mounts| passwd::set_home(mounts, &variables, setting.folder()));
-    own_network::provide(command.as_std_mut(), &mut variables, &setting.folder().join("work"), is_gang);
+    let mut role = order.role.clone().map(RunRole::from).unwrap_or_default();
+    own_network::provide(command.as_std_mut(), &mut role, &mut variables, &setting.folder().join("work"), is_gang);
     command.env_clear().envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
     let warnings = fabric::warnings(&variables);
     let started = Instant::now();
@@ -92,7 +94,7 @@ pub(super) fn launch(
     let pipes = child.stdout.take().zip(child.stderr.take()).ok_or_else(|| io::Error::other("no pipe"))?;
     let (logs, pump) = Spool::start(setting.folder(), writer, pipes, Arc::clone(changes));
     let listeners = Listeners::OwnedBy(|| crate::program::processes::pids().list());
-    let entry = setting.entry.get_or_init(|| Entry::new(variables, setting.folder().join("work"), listeners));
+    let entry = setting.entry.get_or_init(|| Entry::new(role, variables, setting.folder().join("work"), listeners));
     match ranks {
         Ok(Some(ranks)) => drop(tokio::spawn(ranks.serve(Arc::clone(entry)))),
         Ok(None) => {}

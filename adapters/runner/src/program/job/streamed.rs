@@ -82,7 +82,7 @@ fn index_of(order: &proto::Order) -> Option<usize> {
         return None;
     }
 
-    let RunRole::Snapshot { streamed_output } = RunRole::of(&order.env) else { return None };
+    let RunRole::Snapshot { streamed_output } = RunRole::from(order.role.clone()?) else { return None };
     let name = streamed_output.filter(|name| !name.contains('/'))?;
     order.outputs.iter().position(|output| output.path == name)
 }

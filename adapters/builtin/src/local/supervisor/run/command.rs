@@ -82,7 +82,7 @@ impl Supervision<'_> {
                 }
                 rank_warning::write(warning_file, &variables);
                 if let Some(entry) = &self.entry {
-                    entry.start_server(&mut variables, sandbox.network);
+                    entry.start_server(&self.record.request.role, &mut variables, sandbox.network);
                 }
                 child::exec(&start.command, &variables)
             });
