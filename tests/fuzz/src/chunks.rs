@@ -61,6 +61,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let head = format!("\0causeway descriptor v1\n{HEADER}\n");
     vec![
         tagged(b'm', folder.as_bytes()),
+        tagged(b'm', folder.to_version_1().expect("a short manifest").as_bytes()),
         tagged(b'd', [head.as_bytes(), folder.as_bytes()].concat()),
         tagged(b't', tar_stream(&folder, &Filler)),
         tagged(b'l', encode_chunks(&chunks)),
@@ -119,7 +120,7 @@ fn check_entries(folder: &FolderManifest) {
         rebuilt.push(&entry).expect("it was accepted once");
     }
 
-    // The bytes may differ, because the rank of an entry without a writer is ignored.
+    // The bytes may differ, because a manifest of version 1 is rebuilt as version 2.
     assert!(rebuilt.entries().eq(folder.entries()));
     assert_eq!(rebuilt.entry_count(), folder.entry_count());
     assert_eq!(rebuilt.file_bytes(), folder.file_bytes());

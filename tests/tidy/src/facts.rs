@@ -19,8 +19,12 @@ const MARKS: &[&str] = &[
     "READY_FILE_VARIABLE",
     "STREAMED_OUTPUT_VARIABLE",
 ];
-/// The conversions for earlier releases, which may read them.
-const COMPAT: &[&str] = &["consensus/core/src/admission/inferred.rs", "adapters/contract/src/role/compat.rs"];
+/// The files that may read them: the conversions for earlier releases, and the one that defines them.
+const COMPAT: &[&str] = &[
+    "consensus/core/src/admission/inferred.rs",
+    "adapters/contract/src/role/reserved_variable.rs",
+    "adapters/contract/src/role/variables.rs",
+];
 /// The files that write them into documents.
 const WRITERS: &[&str] = &[
     "node/products/services/src/task.rs",

@@ -1,7 +1,7 @@
 //! The task of a replica: its document, and its state as the controller sees it.
 
 use crate::controller::{Phase, Replica};
-use adapter_contract::role::compat::{OWN_NETWORK_VARIABLE, REPLICA_VARIABLE};
+use adapter_contract::role::variables::{OWN_NETWORK_VARIABLE, REPLICA_VARIABLE};
 use cpi::reason::ReasonCode;
 use cpi::task::{Durability, TaskDocument};
 use node_api::services::ServiceSpec;

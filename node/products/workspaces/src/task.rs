@@ -1,7 +1,7 @@
 //! The task of a workspace: its owner's document, with a name, a command that sleeps, and the home.
 
 use crate::spec::{self, CHIP_FIELDS, Document};
-use adapter_contract::role::compat::READY_FILE_VARIABLE;
+use adapter_contract::role::variables::READY_FILE_VARIABLE;
 use cpi::ids::ContentDigest;
 use cpi::task::job::TaskDocument;
 use cpi::task::{Format, TaskDocumentError, parse_task};

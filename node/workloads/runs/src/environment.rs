@@ -1,7 +1,7 @@
 //! What the region adds to a task's document for its runs: the pool's default image, the region's mirrors, and the
 //! variables that activate a built environment.
 
-use adapter_contract::role::{ReplicaNetwork, RunRole, compat};
+use adapter_contract::role::{ReplicaNetwork, RunRole, variables};
 use consensus_core::admission::RunKind;
 use cpi::task::TaskDocument;
 use cpi::task::job::{Environment, EnvironmentStage};
@@ -62,9 +62,9 @@ pub(crate) fn role_of(kind: RunKind, spec: &TaskDocument) -> RunRole {
         RunKind::Batch => RunRole::Batch,
         RunKind::Replica { has_own_network: true, .. } => RunRole::Replica(ReplicaNetwork::Own),
         RunKind::Replica { .. } => RunRole::Replica(ReplicaNetwork::Pool),
-        RunKind::Workspace => RunRole::Workspace { ready_file: compat::ready_file(&spec.env) },
+        RunKind::Workspace => RunRole::Workspace { ready_file: variables::ready_file(&spec.env) },
         RunKind::Snapshot => {
-            let streamed_output = compat::streamed_output(&spec.env).filter(|path| may_stream(spec, path));
+            let streamed_output = variables::streamed_output(&spec.env).filter(|path| may_stream(spec, path));
             RunRole::Snapshot { streamed_output }
         }
     }
@@ -171,7 +171,7 @@ mod tests {
         let mut spec: TaskDocument = serde_json::from_value(json!({ "name": "t", "outputs": outputs })).unwrap();
 
         for (path, is_streamed) in [("kept", true), ("result", false), ("unknown", false)] {
-            spec.env.insert(compat::STREAMED_OUTPUT_VARIABLE.to_owned(), path.to_owned());
+            spec.env.insert(variables::STREAMED_OUTPUT_VARIABLE.to_owned(), path.to_owned());
 
             let streamed_output = is_streamed.then(|| path.to_owned());
             assert_eq!(role_of(RunKind::Snapshot, &spec), RunRole::Snapshot { streamed_output });

@@ -225,6 +225,7 @@ mod tests {
             max_runtime_ms: 60_000,
             lease_ttl_ms: 60_000,
             freeze_on_lapse: true,
+            role: adapter_contract::role::RunRole::Batch,
         }
     }
 

@@ -301,7 +301,6 @@ pub(super) fn request(
     // Backends choose accounts and kill delays by these, so the document must not set them.
     let mut env = spec.env.clone();
     crate::environment::activate(spec, &mut env);
-    crate::environment::role_of(kind, spec).assign(&mut env);
     env.insert(ORIGIN_VARIABLE.to_owned(), origin);
     env.remove(GRACE_VARIABLE);
     env.remove(adapter_contract::chunks::CHUNKS_VARIABLE);
@@ -351,6 +350,7 @@ pub(super) fn request(
         max_runtime_ms: spec.max_runtime.ms,
         lease_ttl_ms: lease.lease_ttl_ms,
         freeze_on_lapse: lease.freeze_on_lapse,
+        role: crate::environment::role_of(kind, spec),
     })
 }
 

@@ -6,6 +6,7 @@ use super::trial::{POLL_INTERVAL, Trial};
 use crate::plugins::Platform;
 use adapter_contract::chips::{OPEN_SCRIPT, OpenReport};
 use adapter_contract::contract::{Adapter, LogStream, RunEnd, RunKey, RunRequest, RunState};
+use adapter_contract::role::RunRole;
 use adapter_contract::run_key::name_of;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::{PoolSpec, Quantity, ServerClass};
@@ -52,6 +53,7 @@ pub(super) async fn run(
         max_runtime_ms: RUNTIME_MS_MAX,
         lease_ttl_ms: timeout_ms.saturating_add(RUNTIME_MS_MAX),
         freeze_on_lapse: false,
+        role: RunRole::Batch,
     };
     trial.job = Some(key);
     let mut delay = String::new();

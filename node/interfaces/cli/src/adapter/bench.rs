@@ -5,6 +5,7 @@ use crate::Context;
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column};
 use adapter_contract::contract::{Adapter as _, RunKey, RunRequest, RunState};
+use adapter_contract::role::RunRole;
 use adapter_host::conformance::Behaviour;
 use clap::Args;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
@@ -130,5 +131,6 @@ fn request(salt: [u8; 8], number: u64, command: &[String], env: &BTreeMap<String
         max_runtime_ms: 60_000,
         lease_ttl_ms: 60_000,
         freeze_on_lapse: true,
+        role: RunRole::Batch,
     }
 }

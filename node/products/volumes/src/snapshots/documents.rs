@@ -1,7 +1,7 @@
 //! The tasks that restore a snapshot, and take one where the backend cannot. Its form is that of `causeway volume save`.
 
 use super::dataset_of;
-use adapter_contract::role::compat::STREAMED_OUTPUT_VARIABLE;
+use adapter_contract::role::variables::STREAMED_OUTPUT_VARIABLE;
 use cpi::dictionary::Dictionary;
 use cpi::task::job::TaskDocument;
 use cpi::task::{Format, parse_task, validate_task};

@@ -2,10 +2,12 @@
 
 use super::folders::run;
 use crate::{ArtifactStore, PinOwner};
+use adapter_contract::chunks::StoreMessage;
 use adapter_contract::job::RunCheckpoint;
 use adapter_files::checkpoint::{Attempt, Checkpoints, Outcome};
 use adapter_files::delivery::{Descriptor, send};
-use adapter_files::store::Naming;
+use adapter_files::store::{Content, Entry, FolderManifest, Naming};
+use serde_json::json;
 
 #[test]
 fn a_ranks_last_two_parts_survive_a_restart_and_go_with_their_run() {
@@ -34,4 +36,25 @@ fn a_ranks_last_two_parts_survive_a_restart_and_go_with_their_run() {
     store.unpin(PinOwner::Run(run(1))).unwrap();
     assert_eq!(store.stats().count, 1);
     assert!(store.verify(&digest).unwrap());
+}
+
+#[test]
+fn a_rank_gets_a_manifest_in_the_version_that_it_reads() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = ArtifactStore::open(folder.path().join("artifacts"), &folder.path().join("key"), 0).unwrap();
+
+    let mut manifest = FolderManifest::default();
+    manifest.push(&Entry::new("step-1".into(), 0o755, 1_700_000_000, Content::Folder)).unwrap();
+    let (digest, _) = store.run_store(run(1)).commit_folder(&manifest, Naming::Manifest).unwrap();
+    store.pin(PinOwner::Run(run(1)), [digest], []).unwrap();
+
+    let of_0_5 = json!({ "digest": digest, "offset": 0 });
+    let current = json!({ "digest": digest, "offset": 0, "reads_version_2": true });
+    for (request, magic) in [(of_0_5, b"\0CWTREE1"), (current, b"\0CWTREE2")] {
+        let head = json!({ "manifest": request }).to_string().into_bytes();
+        let body = store.link_for(run(1)).call(StoreMessage { head, body: Vec::new() }).unwrap().body;
+
+        assert!(body.starts_with(magic), "{request}");
+        assert!(FolderManifest::parse(body).unwrap().entries().eq(manifest.entries()));
+    }
 }
