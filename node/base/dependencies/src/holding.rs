@@ -12,8 +12,6 @@ pub enum Presence {
     Cached,
     /// The region has yet to confirm the removal. It is asked until it does.
     Removing,
-    /// The region was asked to delete it, but its release cannot confirm that.
-    Unconfirmed,
 }
 
 /// An object's data in one other region.
@@ -46,7 +44,6 @@ impl Holding {
             Presence::Stored => "",
             Presence::Cached => " (cache)",
             Presence::Removing => " (being removed)",
-            Presence::Unconfirmed => " (its release is too old to confirm the removal)",
         };
         format!("{} in {region}{note}", self.id)
     }

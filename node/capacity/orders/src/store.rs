@@ -23,12 +23,10 @@ pub(crate) const ORDER_ROWS: Table<String, Order> = Table::json(tables::ORDERS).
 pub(crate) const TEMPLATE_ROWS: Table<String, Template> = Table::json(tables::ORDERS).under(b"t");
 /// Events that have not been turned into mail, webhook requests and alerts, oldest first.
 pub(crate) const NOTICE_ROWS: Table<String, OrderNotice> = Table::json(tables::ORDERS).under(b"n").skipping_damaged();
-/// An earlier release's queue for the webhook. Its rows move to the outbox.
-pub(crate) const WEBHOOK_ROWS: Table<String, OrderNotice> = Table::json(tables::ORDERS).under(b"h").skipping_damaged();
 pub(crate) const ATTACHMENTS: Table<String, Vec<u8>> = Table::plain(tables::ORDER_ATTACHMENTS);
 
 pub(crate) fn attachment_key(order: &str, id: u64) -> String {
     format!("{order}/{id}")
 }
 
-node_storage::stored_tables!(json: ORDER_ROWS, TEMPLATE_ROWS, NOTICE_ROWS, WEBHOOK_ROWS; binary: ATTACHMENTS);
+node_storage::stored_tables!(json: ORDER_ROWS, TEMPLATE_ROWS, NOTICE_ROWS; binary: ATTACHMENTS);

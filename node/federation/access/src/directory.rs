@@ -92,7 +92,7 @@ pub(crate) enum Change {
     Role(String, Option<Role>),
     Grant(String, Option<Grant>),
     Token(String, Option<Token>),
-    /// Stored in a table of its own, because earlier releases refuse a change that they do not know.
+    /// Stored in a table of its own.
     #[serde(skip)]
     Invitation(String, Option<Invitation>),
 }

@@ -9,10 +9,25 @@
 //! - It deletes an old row only in the batch that writes what replaces it.
 //! - It fails only if the database does, or if an intact row has a fact that it cannot convert. A damaged row stays as it is.
 
+mod alerts;
+mod datasets;
+mod deferred;
+mod labels;
+mod operations;
+mod orders;
+mod outbox;
+mod probes;
+mod services;
 mod tasks;
+#[cfg(test)]
+mod testing;
+mod workspaces;
 
 use consensus_store::{RecordBatch, Records, StoreError};
 use node_storage::{Key, Table};
+
+/// A JSON row whose type belongs to a feature. A step changes the fields that it knows, and keeps the others.
+type Fields = serde_json::Map<String, serde_json::Value>;
 
 /// One conversion.
 pub(crate) struct Step {
@@ -23,7 +38,18 @@ pub(crate) struct Step {
     pub run: fn(&Records) -> Result<(), StoreError>,
 }
 
-pub(crate) const STEPS: &[Step] = &[Step { name: "tasks, leases and events", format: 6, run: tasks::run }];
+pub(crate) const STEPS: &[Step] = &[
+    Step { name: "tasks, leases and events", format: 6, run: tasks::run },
+    Step { name: "admissions of deferred tasks", format: 6, run: deferred::run },
+    Step { name: "labels of tasks", format: 6, run: labels::run },
+    Step { name: "pins of probes", format: 6, run: probes::run },
+    Step { name: "unsent alerts", format: 6, run: alerts::run },
+    Step { name: "unsent notices of work orders", format: 6, run: orders::run },
+    Step { name: "projects of machines", format: 6, run: operations::run },
+    Step { name: "purges of datasets", format: 6, run: datasets::run },
+    Step { name: "secrets of services", format: 6, run: services::run },
+    Step { name: "documents of workspaces", format: 6, run: workspaces::run },
+];
 
 /// Runs those of `steps` that rows of `from_format` need.
 pub(crate) fn run(steps: &[Step], from_format: u32, records: &Records) -> Result<(), StoreError> {

@@ -4,7 +4,7 @@
 //! would step over the tombstone of every run that has passed through their states.
 //!
 //! Each of billing's commits rewrites its state row, and the index stores a copy of that row in the same write. If the two
-//! differ at a start, a release without the index has written since, and the index is built again in the background.
+//! differ at a start, the index is incomplete or outdated, and is built again in the background.
 
 use crate::driver::Error;
 use crate::labels;

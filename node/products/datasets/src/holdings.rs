@@ -42,9 +42,7 @@ pub(crate) fn read(records: &Records, me: MemberId, project: &str) -> Result<Vec
     for row in REMOVALS.rows(records) {
         let ((member, id), removal) = row?;
         if member != me && removal.dataset.0 == project {
-            let is_too_old = removal.state == RemovalState::Unconfirmed;
-            let presence = if is_too_old { Presence::Unconfirmed } else { Presence::Removing };
-            holdings.push(Holding::new(id_of(&removal.dataset), member, presence));
+            holdings.push(Holding::new(id_of(&removal.dataset), member, Presence::Removing));
             removing.insert((member, id));
         }
     }

@@ -214,8 +214,6 @@ pub(crate) enum RemovalState {
     Ordered,
     /// The stored copy is gone, and a cache may still have the folder.
     Deleted,
-    /// Stored only by earlier releases: the region has deleted the copy, and could not purge it then.
-    Unconfirmed,
 }
 
 /// The rental of a copy, at its home.

@@ -54,8 +54,7 @@ pub(crate) struct Template {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
     /// The revision of its secrets when it was made.
-    #[serde(default)]
-    pub secrets: Option<ContentDigest>,
+    pub secrets: ContentDigest,
     /// The value of the variable that `service.engine_key` names.
     #[serde(default)]
     pub engine_key: Option<String>,
@@ -205,7 +204,6 @@ impl Services {
         for (key, Row { incarnation, created_at, templates, state }) in rows {
             let controller = Controller::restore(now_ms(), state.clone());
             let mut entry = Entry { templates, stored: Some(state), ..Entry::new(incarnation, created_at, controller) };
-            this.note_secrets(&key.0, &mut entry);
             if let Err(error) = this.recover(&mut entry).await {
                 tracing::warn!(project = %key.0, service = %key.1, error = %error.detail, "failed to recover a service");
             }

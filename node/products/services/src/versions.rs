@@ -46,7 +46,7 @@ impl Candidate {
             pin,
             images: BTreeMap::new(),
             tags: self.known_tags().collect(),
-            secrets: Some(self.secrets),
+            secrets: self.secrets,
             engine_key,
             has_low_ports: true,
             has_volumes: Default::default(),
@@ -108,20 +108,11 @@ impl Services {
         Ok(Candidate { task, spec, tags, secrets, restarts: None })
     }
 
-    /// Gives the versions of release 0.3.0 the revision that their secrets have now.
-    pub(crate) fn note_secrets(&self, project: &str, entry: &mut Entry) {
-        for template in entry.templates.values_mut().filter(|template| template.secrets.is_none()) {
-            let task = template.pinned_document().ok();
-            template.secrets = task.and_then(|task| self.tasks.revision_of_secrets(project, &task).ok());
-            entry.stored = None;
-        }
-    }
-
     async fn needs_version(&self, entry: &Entry, candidate: &Candidate) -> bool {
         let template = entry.template();
         let has_moved = |(name, digest): (String, String)| template.tags.get(&name).is_some_and(|old| *old != digest);
         let has_changed = candidate.restarts.is_some()
-            || template.secrets != Some(candidate.secrets)
+            || template.secrets != candidate.secrets
             || candidate.known_tags().any(has_moved)
             || !is_reached_alike(entry.controller.spec(), &candidate.spec);
         if has_changed {

@@ -26,7 +26,7 @@ impl Source for Workspaces {
             }
 
             // A workspace outlives what it reads, because its home has its owner's work.
-            if let Ok(task) = parse(&name, &row.document()) {
+            if let Ok(task) = parse(&name, &row.document) {
                 for input in &task.job.datasets {
                     let dataset = input.from.trim_start_matches(DATASET_SCHEME);
                     object.uses(Kind::Dataset.in_project(&project, dataset), Effect::Stalls);

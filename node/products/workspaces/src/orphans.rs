@@ -54,7 +54,7 @@ impl Workspaces {
         let _changing = self.changing.lock().await;
         let rows: Vec<_> = WORKSPACES.rows(&self.records).collect::<Result<_, _>>().map_err(failed)?;
         for ((_, name), row) in rows {
-            if let Some((pin, task)) = row.pin.zip(crate::task::parse(&name, &row.document()).ok()) {
+            if let Some((pin, task)) = row.pin.zip(crate::task::parse(&name, &row.document).ok()) {
                 let _ = self.tasks.pin_workspace(Some(pin), &task).await;
             }
         }

@@ -255,7 +255,7 @@ async fn update(
     let row = workspaces.row(&key)?;
     check_idle(&spec, "idle_after_s")?;
 
-    let mut document = row.document();
+    let mut document = row.document;
     spec::apply(&mut document, &row.spec, &spec);
     change(&workspaces, &owner, &key, define(&state, &key.1, document, spec.idle_after_s)?, &state).await
 }
@@ -319,7 +319,7 @@ async fn extend(
         return Err(ApiError::field(FieldError::new("by_s", "expected more than 0")));
     }
 
-    let next = validated(&state, &key.1, &row.document(), row.without_chips)?;
+    let next = validated(&state, &key.1, &row.document, row.without_chips)?;
     let request = json!([key, wanted]);
     let extension = async {
         workspaces.extend(&owner, &key, Extension::By(wanted.by_s.saturating_mul(1000)), next).await?;
@@ -341,7 +341,7 @@ async fn start(
 ) -> Result<Json<WorkspaceView>, ApiError> {
     let (owner, Service(workspaces)) = (creator.owner(&state, Permission::Submit)?, workspaces?);
     let key = key_of(&owner, name);
-    let task = validated(&state, &key.1, &workspaces.row(&key)?.document(), options.without_chips)?;
+    let task = validated(&state, &key.1, &workspaces.row(&key)?.document, options.without_chips)?;
     workspaces.start(&owner, &key, task, options.without_chips).await?;
     Ok(Json(workspaces.get(&key)?))
 }

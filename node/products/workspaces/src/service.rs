@@ -42,9 +42,7 @@ pub(crate) type Key = (String, String);
 pub(crate) struct Row {
     /// The idle time, and a view of `document`.
     pub spec: WorkspaceSpec,
-    /// `None` in a row of release 0.3.0, where `spec` has everything.
-    #[serde(default)]
-    document: Option<Document>,
+    pub document: Document,
     /// Keeps the uploaded inputs of `document`.
     #[serde(default)]
     pub pin: Option<TaskId>,
@@ -63,16 +61,8 @@ pub(crate) struct Row {
 
 impl Row {
     pub fn has_chips(&self) -> bool {
-        let resources = self.document.as_ref().and_then(|document| document.get("resources"));
+        let resources = self.document.get("resources");
         self.spec.gpus.is_some() || resources.is_some_and(|resources| !resources["compute"].is_null())
-    }
-
-    pub fn document(&self) -> Document {
-        self.document.clone().unwrap_or_else(|| {
-            let mut document = Document::new();
-            spec::apply(&mut document, &WorkspaceSpec::default(), &self.spec);
-            document
-        })
     }
 }
 
@@ -204,7 +194,7 @@ impl Workspaces {
             self.show_limits(&key.1, &row, id, &task, &mut view);
         }
 
-        view.document = row.document();
+        view.document = row.document;
         (view.project, view.name, view.volume) = (key.0.clone(), key.1.clone(), volume_of(&key.1));
         (view.task, view.region, view.spec) = (row.task.map(|id| id.to_string()), row.region, row.spec);
         // Its volume may have moved.
@@ -248,7 +238,7 @@ impl Workspaces {
         let region = self.volumes.create(owner, volume).await?.region;
         let row = Row {
             spec,
-            document: Some(definition.document),
+            document: definition.document,
             pin: None,
             region,
             created_by: owner.user.to_owned(),
@@ -270,7 +260,7 @@ impl Workspaces {
             return Ok(false);
         }
 
-        let old = crate::task::parse(&key.1, &row.document())?;
+        let old = crate::task::parse(&key.1, &row.document)?;
         let mut new = crate::task::parse(&key.1, &definition.document)?;
         let limit = std::mem::replace(&mut new.max_runtime, old.max_runtime);
         let is_raised = limit.ms > old.max_runtime.ms && state == WorkspaceState::Running;
@@ -292,7 +282,7 @@ impl Workspaces {
         let mut row = self.row(key)?;
         row.spec = definition.spec(&key.1)?;
         row.pin = Some(self.tasks.pin_workspace(None, &definition.task).await?);
-        row.document = Some(definition.document);
+        row.document = definition.document;
         self.store(key, &row).await?;
 
         lock(&self.monitors).retain(|id, _| Some(*id) != row.task);

@@ -58,8 +58,6 @@ impl Alerts {
     pub fn open(config: &Config, records: Records, metrics: &Metrics) -> Result<Self, StoreError> {
         let notify = |url: &str, secret: &str| Notify { url: url.to_owned(), secret: secret.to_owned() };
         let table = Table::load(&records)?;
-        let unsent = table.all().filter(|row| row.alert.delivery == Some(AlertDelivery::Pending) && !row.was_queued);
-        let unsent: Vec<u64> = unsent.map(|row| row.alert.id).collect();
         let alerts = Self(Shared::new(Inner {
             region: config.region.name.to_string(),
             webhook: notify(&config.alerts.webhook_url, &config.alerts.webhook_secret),
@@ -71,7 +69,6 @@ impl Alerts {
             faults: Family::default(),
             owner_channels: OnceLock::new(),
         }));
-        unsent.into_iter().for_each(|id| alerts.publish(&mut alerts.table(), id));
         let (open, scraped) = (Gauge::<i64>::default(), alerts.clone());
         metrics.with_registry(|registry| {
             registry.register("alerts", "Alerts raised, by kind", alerts.0.raised.clone());
@@ -122,7 +119,7 @@ impl Alerts {
         (row.alert.region, row.alert.delivery, row.delivery_error) = (self.0.region.clone(), None, None);
         let (alert, mut batch) = (row.details(), RecordBatch::default());
         if !self.0.webhook.url.is_empty() {
-            (row.alert.delivery, row.was_queued) = (Some(AlertDelivery::Pending), true);
+            row.alert.delivery = Some(AlertDelivery::Pending);
             self.queue_for(Some(id), &mut batch, Webhook::Alerts, &text_of(&alert), &alert);
         }
         self.queue_for_owner(&mut batch, &alert);

@@ -24,9 +24,6 @@ pub(crate) struct Row {
     pub alert: AlertView,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<History>,
-    /// Whether it went to the outbox, which earlier releases did not have.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub was_queued: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delivery_error: Option<String>,
     /// The project that owns its subject.

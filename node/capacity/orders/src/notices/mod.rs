@@ -6,7 +6,7 @@ mod messages;
 
 use crate::metrics::{self, EventCounter};
 use crate::service::Orders;
-use crate::store::{NOTICE_ROWS, OpenError, WEBHOOK_ROWS};
+use crate::store::{NOTICE_ROWS, OpenError};
 use consensus_store::RecordBatch;
 use node_alerts::{Alerts, Webhook};
 use node_api::orders::OrderNotice;
@@ -66,11 +66,6 @@ impl Notifier {
     /// Handles the oldest events, and returns their number.
     async fn dispatch(&self) -> Result<usize, OpenError> {
         let (records, mut batch) = (&self.orders.parts.records, RecordBatch::default());
-        let unsent = WEBHOOK_ROWS.rows(records).page(BATCH_MAX)?;
-        for (name, notice) in &unsent {
-            self.post(&mut batch, notice);
-            WEBHOOK_ROWS.delete(&mut batch, name);
-        }
         let notices = NOTICE_ROWS.rows(records).page(BATCH_MAX)?;
         for (name, notice) in &notices {
             let order = &notice.order;
@@ -88,7 +83,7 @@ impl Notifier {
             self.events.get_or_create(&[("kind", order.kind.name()), ("event", notice.event.event.name())]).inc();
         }
         records.commit(batch).await?;
-        Ok(unsent.len() + notices.len())
+        Ok(notices.len())
     }
 
     fn post(&self, batch: &mut RecordBatch, notice: &OrderNotice) {

@@ -187,7 +187,6 @@ pub fn start(parts: OperationParts) -> Result<(OperationHandle, tokio::task::Joi
         }
         all.push(record);
     })?;
-    rows.add_missing_owners(&all)?;
     all.sort_by_key(|record| (record.begun, record.id));
     let callbacks = Arc::new(Callbacks::new(Arc::clone(&vault)));
     let webhooks = Webhooks::start(rows.clone(), vault, &all, stop.clone())?;

@@ -27,12 +27,6 @@ pub enum OperationRowsError {
 #[derive(Clone)]
 pub struct OperationRows(Records);
 
-fn put_owner(batch: &mut RecordBatch, record: &OperationRecord) {
-    if matches!(record.verb, Verb::Provision | Verb::Reserve) {
-        OWNERS.put(batch, &record.resource, &Owner::parse(&record.principal).project.to_owned());
-    }
-}
-
 impl OperationRows {
     /// Wraps the node's record store.
     pub fn new(records: Records) -> Self {
@@ -53,24 +47,15 @@ impl OperationRows {
     pub fn put(&self, record: &OperationRecord, durable: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
         let mut batch = RecordBatch::default();
         OPERATIONS.put(&mut batch, &record.id, record);
-        put_owner(&mut batch, record);
+        if matches!(record.verb, Verb::Provision | Verb::Reserve) {
+            OWNERS.put(&mut batch, &record.resource, &Owner::parse(&record.principal).project.to_owned());
+        }
         self.0.write_then(batch, durable);
     }
 
     /// The project of a machine or reservation.
     pub fn project_of(&self, resource: TaskId) -> Result<Option<String>, OperationRowsError> {
         Ok(OWNERS.get(&self.0, &resource)?)
-    }
-
-    /// Records the projects of machines that a release without projects created. Blocking.
-    pub(super) fn add_missing_owners(&self, records: &[OperationRecord]) -> Result<(), OperationRowsError> {
-        let mut batch = RecordBatch::default();
-        for record in records {
-            if self.project_of(record.resource)?.is_none() {
-                put_owner(&mut batch, record);
-            }
-        }
-        Ok(self.0.commit_blocking(batch)?)
     }
 
     /// Deletes operations, their webhook progress and the owners of what they released, without waiting for the write.
@@ -136,7 +121,5 @@ mod tests {
         assert_eq!(project().as_deref(), Some("vision"));
         rows.delete(&[release.id]);
         assert_eq!(project(), None);
-        rows.add_missing_owners(&[record(3, Verb::Provision, "operator")]).expect("written");
-        assert_eq!(project().as_deref(), Some("default"));
     }
 }

@@ -1,6 +1,7 @@
 //! The recorded rows of earlier releases, with and without tags.
 
 use super::*;
+use crate::steps::testing::open;
 use consensus_core::admission::{Quote, RunKind, TaskKind, TaskOwner};
 use consensus_core::negotiation::{Cause, ChargingTerms, CreditTerm, External, Terms};
 use consensus_core::schedule::Snapshot;
@@ -8,12 +9,6 @@ use serde::Serialize;
 
 const ID: TaskId = TaskId([1; 16]);
 const RUN: Run = (ID, Fence { epoch: cpi::ids::Epoch { counter: 1, member: MemberId(1) }, attempt: 1 });
-
-fn open() -> (tempfile::TempDir, Records) {
-    let folder = tempfile::tempdir().unwrap();
-    let records = Records::open(folder.path()).unwrap();
-    (folder, records)
-}
 
 /// The first line of a file is a key.
 fn recorded(table: &str) -> Vec<Vec<u8>> {

@@ -16,7 +16,7 @@ const NONCE_BYTES: usize = 24;
 pub(super) enum Deposit {
     /// The nonce and the ciphertext, in Base64.
     Encrypted { encrypted: String },
-    /// As release 0.3.0 made it.
+    /// As release 0.3.0 made it. The provider stores it, so no migration here can convert it.
     Clear(Box<Bought>),
 }
 

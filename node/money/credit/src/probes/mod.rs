@@ -116,15 +116,6 @@ impl Credit {
     }
 
     pub(crate) async fn follow_probes(&self) {
-        // Older releases stored no pin, so a task of theirs that is not bound could go anywhere.
-        let records = self.parts.negotiation.read_model().records();
-        let is_pinned = |task| records.task_facts(task).is_ok_and(|facts| facts.pin.is_some());
-        let is_unbound = |task| matches!(self.parts.negotiation.read_model().task(task), Ok(Some(it)) if it.custody.binding.is_none());
-        for probe in self.state().probes.values() {
-            if probe.is_running() && is_unbound(probe.task) && !is_pinned(probe.task) {
-                let _ = self.parts.negotiation.cancel(probe.task, self.parts.probes.user.clone()).await;
-            }
-        }
         let (mut changes, mut applied) = (self.changes(), BTreeMap::new());
         loop {
             let state = Arc::clone(&changes.borrow_and_update());

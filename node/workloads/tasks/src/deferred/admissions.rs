@@ -5,7 +5,6 @@ use cpi::ids::TaskId;
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 
-/// A deferred task that an earlier release admitted has no row.
 pub(crate) const ADMISSIONS: Table<TaskId, DeferredAdmission> = Table::versioned::<1>(tables::DEFERRED_ADMISSIONS);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

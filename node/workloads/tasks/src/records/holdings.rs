@@ -49,8 +49,6 @@ pub(crate) struct Removal {
     pub is_purge: bool,
     /// The deleted files, which the region may also have cached.
     pub deleted: Vec<ContentDigest>,
-    /// Whether the region was asked in the way of release 0.4.0, which confirms nothing.
-    pub is_unconfirmed: bool,
     pub since_ms: u64,
 }
 

@@ -17,35 +17,24 @@ impl TaskRecords {
         LABELS.set(batch, &task, labels);
     }
 
-    /// Reads the labels of `tasks`, which are all of this origin's, in ascending order. Stores the rows that are missing
-    /// and removes those of other tasks: an earlier release maintains neither. Blocking.
+    /// Reads the labels of `tasks`, which are all of this origin's, in ascending order. Those of open tasks and those that
+    /// are missing or damaged are rebuilt. Blocking.
     pub(crate) fn restore_labels(&self, tasks: &[TaskId]) -> Result<BTreeMap<TaskId, Labels>, TaskRecordsError> {
-        let (mut found, mut batch) = (Vec::with_capacity(tasks.len()), RecordBatch::default());
-        let mut rows = LABELS.rows(&self.records);
-        let mut next = rows.next().transpose()?;
+        let mut found: BTreeMap<TaskId, Labels> = LABELS.rows(&self.records).collect::<Result<_, _>>()?;
+        found.retain(|task, _| tasks.binary_search(task).is_ok());
+
+        let mut batch = RecordBatch::default();
         for &task in tasks {
-            let mut stored = None;
-            while let Some((id, labels)) = next.take_if(|(id, _)| *id <= task) {
-                if id == task {
-                    stored = Some(labels);
-                } else {
-                    LABELS.delete(&mut batch, &id);
-                }
-                next = rows.next().transpose()?;
+            if !found.contains_key(&task) {
+                found.extend(self.rebuild_labels(&mut batch, task)?.map(|labels| (task, labels)));
             }
-            if stored.is_none() {
-                stored = self.rebuild_labels(&mut batch, task)?;
-            }
-            found.extend(stored.map(|labels| (task, labels)));
             if batch.len() >= BATCH_ROWS {
                 self.records.write_blocking(std::mem::take(&mut batch))?;
             }
         }
-        for row in next.map(Ok).into_iter().chain(rows) {
-            LABELS.delete(&mut batch, &row?.0);
-        }
+
         self.records.commit_blocking(batch)?;
-        Ok(found.into_iter().collect())
+        Ok(found)
     }
 
     fn rebuild_labels(&self, batch: &mut RecordBatch, task: TaskId) -> Result<Option<Labels>, TaskRecordsError> {

@@ -190,11 +190,9 @@ impl TaskService {
                     is_for_policy: false,
                     is_purge: false,
                     deleted: Vec::new(),
-                    is_unconfirmed: false,
                     since_ms: now_ms(),
                 });
                 removal.is_purge |= options.is_purge;
-                removal.is_unconfirmed = false;
                 removal.deleted.extend(&gone);
                 REMOVALS.put(&mut batch, &key, &removal);
                 members.insert(member);

@@ -371,7 +371,7 @@ fn an_element_with_outputs_is_kept_until_the_results_of_its_array_expire() {
 }
 
 #[test]
-fn a_search_finds_the_same_after_a_restart_and_after_an_earlier_release_ran() {
+fn a_search_finds_the_same_after_a_restart_and_after_labels_were_lost() {
     use crate::negotiation::labels::Labels;
     use consensus_base::time::Timestamp;
     use consensus_core::custody::CustodyRecord;
@@ -425,7 +425,7 @@ fn a_search_finds_the_same_after_a_restart_and_after_an_earlier_release_ran() {
     assert_eq!((all.len(), stored()), (4, vec![2, 4, 8]));
     assert_eq!(restarted(), all);
 
-    // An earlier release closed one task and removed two.
+    // One row is missing, and two belong to no task of this origin.
     let mut batch = RecordBatch::default();
     TaskRecords::set_labels(&mut batch, TaskId([4; 16]), None);
     for number in [3, 9] {
@@ -433,7 +433,7 @@ fn a_search_finds_the_same_after_a_restart_and_after_an_earlier_release_ran() {
     }
     records.records().write_blocking(batch).unwrap();
     assert_eq!(restarted(), all);
-    assert_eq!(stored(), [2, 4, 8]);
+    assert_eq!(stored(), [2, 3, 4, 8, 9]);
 }
 
 /// A range would be one change, however many rows it covers.

@@ -226,7 +226,7 @@ impl TaskService {
         self.keep_inputs(task, &spec).await?;
 
         let new = NewTask { idempotency_key, slot: Some(slot), ..NewTask::new(&principal, kind, spec) };
-        self.place(Placement { task, new, admitted, is_recorded: recorded.is_some(), batch }).await
+        self.place(Placement { task, new, admitted, batch }).await
     }
 
     /// The document of the ordinary task `task`: with its own inputs and paths, and without the fields that only its

@@ -109,7 +109,7 @@ impl TaskService {
         Ok(id)
     }
 
-    /// What admission decided for the deferred task `id`; `None` if an earlier release admitted it.
+    /// What admission decided for the deferred task `id`; `None` if there is no such task.
     pub(crate) fn deferred_admission(&self, id: TaskId) -> Result<Option<DeferredAdmission>, TaskError> {
         ADMISSIONS.get(self.store_of_records(), &id).map_err(|error| TaskError::Records(error.into()))
     }

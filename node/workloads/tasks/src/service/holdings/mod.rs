@@ -69,9 +69,9 @@ pub(super) fn read(tasks: &TaskReadModel, me: MemberId, project: &str) -> Result
     for row in REMOVALS.rows(records) {
         let ((member, id), removal) = row?;
         if removal.project == project {
-            let presence = if removal.is_unconfirmed { Presence::Unconfirmed } else { Presence::Removing };
             // The deletion of results leaves the task's record, which a policy has yet to remove.
-            let presence = if removal.is_for_policy || tasks.task(id)?.is_none() { presence } else { Presence::Stored };
+            let is_removing = removal.is_for_policy || tasks.task(id)?.is_none();
+            let presence = if is_removing { Presence::Removing } else { Presence::Stored };
             holdings.push(Holding::new(Kind::Task.in_project(project, id), member, presence));
             removing.insert((member, id));
         }
@@ -148,7 +148,6 @@ impl TaskService {
             is_for_policy: true,
             is_purge: true,
             deleted: earlier.map(|earlier| earlier.deleted).unwrap_or_default(),
-            is_unconfirmed: false,
             since_ms: now_ms(),
         };
         REMOVALS.store(self.store_of_records(), &key, &removal).await.map_err(unreadable)

@@ -18,7 +18,7 @@ use crate::negotiation::{BatchSize, HandleError, SubmitError};
 use crate::records::idempotency_row;
 use crate::spending::Reservation;
 use bytes::Bytes;
-use consensus_core::admission::{Admission, TaskKind};
+use consensus_core::admission::TaskKind;
 use consensus_core::negotiation::{Pin, Scores, Submission};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -88,8 +88,6 @@ pub(super) struct Placement {
     pub task: TaskId,
     pub new: NewTask,
     pub admitted: AdmittedTask,
-    /// False if an earlier release admitted its array. Its record is then inferred from its document.
-    pub is_recorded: bool,
     pub batch: BatchSize,
 }
 
@@ -222,7 +220,7 @@ impl TaskService {
 
         // Check again: an unpinned input may have been garbage-collected since the first check.
         let placed = match self.find_inputs(&spec) {
-            Ok(_) => self.place(Placement { task, new, admitted, is_recorded: true, batch: BatchSize::ONE }).await,
+            Ok(_) => self.place(Placement { task, new, admitted, batch: BatchSize::ONE }).await,
             Err(error) => Err(error),
         };
 
@@ -267,10 +265,10 @@ impl TaskService {
 
     /// Restricts the task's volumes, and passes it to the negotiator. Returns once it is on disk.
     pub(super) async fn place(&self, placement: Placement) -> Result<(), TaskError> {
-        let Placement { task, new, admitted, is_recorded, batch } = placement;
+        let Placement { task, new, admitted, batch } = placement;
         let AdmittedTask { record, document, need, wishes, confinement, .. } = admitted;
 
-        let mut submission = Submission {
+        let submission = Submission {
             task,
             principal: new.principal.chars().take(128).collect(),
             idempotency_key: new.idempotency_key,
@@ -281,15 +279,9 @@ impl TaskService {
             retry: new.spec.retry.clone(),
             plan: new.plan,
             scores: new.pin.map_or(Scores::NotAsked, |pin| Scores::Pinned(Box::new(pin))),
-            admission: None,
+            admission: Some(Box::new(record)),
             proof: None,
         };
-        let admission = if is_recorded {
-            record
-        } else {
-            Admission { restrictions: record.restrictions, ..submission.inferred_admission() }
-        };
-        submission.admission = Some(Box::new(admission));
 
         let records = self.store_of_records();
         confinement.restrict_volumes(records).await.map_err(TaskError::Refused)?;
