@@ -68,3 +68,21 @@ def test_a_damaged_download_replaces_nothing(tmp_path):
     with pytest.raises(CausewayError, match="digest"):
         save(Artifact("model", "sha256:0", 3, False, None), [b"new"], tmp_path, Names(tmp_path))
     assert [path.read_text() for path in tmp_path.iterdir()] == ["old"]
+
+
+def test_an_archive_with_a_stored_name_is_verified_by_its_chunks(tmp_path):
+    content = io.BytesIO()
+    with tarfile.open(fileobj=content, mode="w") as archive:
+        archive.addfile(tarfile.TarInfo("model"))
+    tar = content.getvalue()
+    chunk_list = b"".join(hashlib.sha256(part).digest() + len(part).to_bytes(4, "big") for part in (tar[:512], tar[512:]))
+
+    def download(*pieces):
+        artifact = Artifact("a.tar", "sha256:0", len(tar), False, ".")
+        return save(artifact, pieces, tmp_path, Names(tmp_path), None, chunk_list)
+
+    for wrong in (tar[:-1], tar + b"\0", tar[:-1] + b"x"):
+        with pytest.raises(CausewayError, match="list of chunks"):
+            download(wrong[:700], wrong[700:])
+    assert not list(tmp_path.iterdir())
+    assert download(tar[:100], tar[100:700], tar[700:]) == [tmp_path / "model"]

@@ -73,7 +73,7 @@ impl Content {
     }
 
     /// The digests of a file's own bytes.
-    fn parts(&self) -> Option<&[Chunk]> {
+    pub fn parts(&self) -> Option<&[Chunk]> {
         match self {
             Self::Folder | Self::Link(_) => None,
             Self::File(chunks) => Some(chunks),

@@ -9,6 +9,7 @@ use crate::https_proxy::ForwardProxy;
 use crate::own_certificate::trust_only;
 use crate::rate_limit::retrying;
 use crate::reply::Reply;
+use adapter_files::chunks::Chunk;
 use cpi::ids::ContentDigest;
 use eventsource_stream::{EventStreamError, Eventsource as _};
 use futures::future::BoxFuture;
@@ -484,10 +485,11 @@ impl Client {
         self.artifact_range(digest, offset, None).await
     }
 
-    /// The encoded chunk list of an artifact, if the node has one and lets the caller read it.
-    pub(crate) async fn chunk_list(&self, digest: ContentDigest) -> Option<Vec<u8>> {
+    /// The chunks of an artifact. Empty if the node has no list.
+    pub(crate) async fn chunk_list(&self, digest: ContentDigest) -> Result<Vec<Chunk>, CliError> {
         let request = self.request(Method::GET, &format!("/v1/artifacts/{digest}/chunks"), &Extra::default());
-        Some(self.send(request.timeout(self.timeout)).await.ok()?.bytes().await.ok()?.to_vec())
+        let pieces: Vec<_> = self.body_of(self.send(request).await?).try_collect().await?;
+        Ok(pieces.concat().as_chunks().0.iter().map(Chunk::of_entry).collect())
     }
 
     /// Like [`Self::artifact_from`]. With `last`, the node may end with that byte.

@@ -103,6 +103,10 @@ impl Datasets {
             if !may_read(state, caller, &digest).await? {
                 return Err(absent(digest));
             }
+            if self.store().is_named_by_manifest(&digest) {
+                let refusal = wrong("digest", format!("{digest} is the stored name of a folder that a run saved"));
+                return Err(refusal.hint("Use `from`, or the digest in `GET /v1/tasks/{id}/artifacts`."));
+            }
         }
         Ok(())
     }

@@ -104,7 +104,7 @@ impl ArtifactStore {
         self.pins().of_task(task).filter(|pin| is_settled(pin)).flat_map(|pin| pin.into_owned().digests).collect()
     }
 
-    /// The tasks that have `digest` as a verified input or result, or the checkpoint whose second name it is.
+    /// The tasks that have `digest` as a verified input or result, or the folder whose second name it is.
     pub fn tasks_with(&self, digest: &ContentDigest) -> BTreeSet<TaskId> {
         let folders = self.catalog().first_names(digest).into_iter().filter(|name| self.is_named_by_manifest(name));
         let names = folders.chain([*digest]);

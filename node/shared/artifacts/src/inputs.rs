@@ -6,6 +6,7 @@ use crate::pins::PinOwner;
 use crate::plain::PlainCopies;
 use crate::store::ArtifactStore;
 use adapter_contract::contract::RunKey;
+use adapter_files::folder::digest_of;
 use cpi::ids::ContentDigest;
 use node_storage::encrypted::cipher::PIECE_BYTES;
 use std::collections::BTreeSet;
@@ -80,6 +81,13 @@ impl ArtifactStore {
             let second = (lacking >= TWO_THREADS_BYTES_MIN).then(|| scope.spawn(copy));
             copy().and(second.map_or(Ok(()), |thread| thread.join().expect("copying does not panic")))
         })?;
+
+        // Backends check an input by its SHA-256.
+        let summary = self.catalog().get(digest).filter(|_| self.is_named_by_manifest(digest));
+        if let Some(summary) = summary.filter(|summary| summary.archive_sha256.get().is_none()) {
+            let (sha256, _) = File::open(&draft).and_then(digest_of).map_err(PutError::disk)?;
+            summary.archive_sha256.get_or_init(|| sha256);
+        }
         std::fs::rename(&draft, folder.join(digest.hex())).map_err(PutError::disk)
     }
 

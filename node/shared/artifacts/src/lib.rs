@@ -21,6 +21,7 @@
 //! Knowing a digest gives no access to its content. A stored artifact replaces a transfer from a member only if that
 //! member is a known holder: it sent the content before, its run produced it, or it proves that it has it (`proof`).
 
+mod archives;
 mod chunked;
 mod collector;
 mod deletion;

@@ -18,16 +18,15 @@ use node_api::problem::{ApiError, Code};
 use node_http::caller::Caller;
 use node_http::state::AppState;
 use node_storage::{Table, tables};
-use node_telemetry::spawn::spawn_blocking;
-use std::io;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a request waits for a file to be hashed. The hashing goes on, so a repeated request succeeds.
 pub const REQUEST_WAIT: Duration = Duration::from_secs(5);
-pub(crate) const DOWNLOAD_WAIT: Duration = Duration::from_secs(24 * 3600);
+/// How long a request waits whose client would not repeat it.
+pub const DOWNLOAD_WAIT: Duration = Duration::from_secs(24 * 3600);
 
-/// What a task's input or a dataset would be called without list names. The rows outlast the artifacts, as the records of
+/// The SHA-256 of a task's input or output, or of a dataset, that has another name. The rows outlast the artifacts, as the records of
 /// where those were do.
 const SHA256_NAMES: Table<ContentDigest, ContentDigest> =
     Table::plain(tables::PLACE_NOTES).under(b"n").skipping_damaged();
@@ -41,9 +40,10 @@ impl ArtifactStore {
         }
     }
 
-    /// The SHA-256 that a reader of the artifact should expect.
+    /// The SHA-256 that a reader of the artifact should expect. That of a folder is known once it is laid out for a run.
     pub fn expected_sha256(&self, digest: ContentDigest) -> ContentDigest {
-        self.stated_sha256(&digest).unwrap_or(digest)
+        let of_archive = || self.catalog().get(&digest)?.archive_sha256.get().copied();
+        self.stated_sha256(&digest).or_else(of_archive).unwrap_or(digest)
     }
 }
 
@@ -70,7 +70,8 @@ impl ProjectArtifacts {
     }
 }
 
-/// Makes a file that the caller may read under its list name readable under `sha256` too, if that is its SHA-256.
+/// Makes what the caller may read under a list name or a manifest's name readable under `sha256` too, if that is its
+/// SHA-256.
 pub async fn prove_sha256(
     state: &AppState,
     caller: &Caller,
@@ -83,25 +84,19 @@ pub async fn prove_sha256(
         return Ok(());
     }
 
-    for (name, summary) in store.catalog().matching(|summary| summary.form == Form::Listed(sha256)) {
+    let listed = store.catalog().matching(|summary| summary.form == Form::Listed(sha256));
+    let mut names: BTreeSet<ContentDigest> = listed.into_iter().map(|(name, _)| name).collect();
+    names.extend(store.catalog().first_names(&sha256));
+
+    for name in names {
         if !may_read(state, caller, &name).await? {
             continue;
         }
 
-        let hash = async {
-            let turn = Arc::clone(&summary.naming).lock_owned().await;
-            let store = store.clone();
-            let named = spawn_blocking(move || {
-                let _turn = turn;
-                store.as_archive(&name)
-            });
-            named.await.unwrap_or_else(|error| Err(io::Error::from(error)))
-        };
-        match tokio::time::timeout(wait, hash).await {
-            Ok(Ok(named)) if named.digest == sha256 => break,
-            Ok(Ok(_)) => tracing::warn!(digest = %name, stated = %sha256, "an upload does not have its stated SHA-256"),
-            Ok(Err(error)) => return Err(reads::problem(&sha256.to_string(), &reads::classify(&error))),
-            Err(_) => {
+        match store.archive_within(name, wait).await.map_err(|error| reads::problem(&sha256.to_string(), &error))? {
+            Some(named) if named.digest == sha256 => break,
+            Some(_) => tracing::warn!(digest = %name, stated = %sha256, "an upload does not have its stated SHA-256"),
+            None => {
                 let busy =
                     ApiError::new(Code::Busy, format!("the node is checking that {name} has the SHA-256 {sha256}"));
                 return Err(busy

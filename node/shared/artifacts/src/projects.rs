@@ -66,6 +66,7 @@ impl ProjectArtifacts {
     pub fn prune(&self) -> Result<(), StoreError> {
         self.sessions.drop_idle();
         crate::downloads::prune(&self.records, &self.store)?;
+        self.prune_archive_names()?;
         for key in UPLOADS.rows(&self.records).keys() {
             let key = key?;
             if self.store.size(&key.0).is_none() {

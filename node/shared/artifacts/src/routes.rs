@@ -207,6 +207,7 @@ pub async fn get(
     content.skip_to(from);
     let mut records = state.extension::<ProjectArtifacts>().filter(|_| end == size).map(|it| it.records.clone());
     let store = state.extension::<ProjectArtifacts>().map(|it| it.store.clone());
+    let first_names: Vec<_> = store.iter().flat_map(|store| store.catalog().first_names(&digest)).collect();
     let note_failure = move |error: &std::io::Error| store.iter().for_each(|store| store.note_failure(&digest, error));
 
     // Only a failure before the headers can be described. A client whose body breaks resumes, and then gets this one.
@@ -225,7 +226,7 @@ pub async fn get(
             piece
         });
         if let Some(records) = records.take_if(|_| *left == 0) {
-            crate::downloads::note(&records, &digest);
+            first_names.iter().chain([&digest]).for_each(|name| crate::downloads::note(&records, name));
         }
         std::future::ready(is_wanted.then_some(piece))
     });

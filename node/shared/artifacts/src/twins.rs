@@ -5,7 +5,7 @@
 //! that two files have at the same place are equal. Of the others, a sample is read. So files that were cut differently,
 //! and that differ only slightly, may count as twins.
 
-use crate::layout::{Form, Summary};
+use crate::layout::Summary;
 use crate::objects::{ObjectId, THREADS};
 use crate::store::ArtifactStore;
 use adapter_files::chunks::{CHUNK_BYTES_MIN, Chunk};
@@ -104,8 +104,9 @@ impl ArtifactStore {
     }
 
     fn compare_samples(&self, one: &ContentDigest, other: &ContentDigest) -> io::Result<bool> {
-        // A file under a list name always has a list.
-        let (one, other) = if self.stated_sha256(one).is_some() { (one, other) } else { (other, one) };
+        // Only a file always has a list.
+        let is_file = self.catalog().get(one).is_some_and(|summary| summary.form.is_file());
+        let (one, other) = if is_file { (one, other) } else { (other, one) };
         let shared: HashSet<(u64, Chunk)> = self.placed_chunks(other).into_iter().collect();
         let mut differing = self.placed_chunks(one);
         differing.retain(|placed| !shared.contains(placed));
@@ -136,7 +137,9 @@ impl ArtifactStore {
     }
 }
 
-/// Two artifacts that are named by their SHA-256 differ.
+/// Two artifacts that are named by their SHA-256 differ. Two folders are not compared, since neither is an upload.
 fn may_be_twins(one: &Summary, other: &Summary) -> bool {
-    one.size_bytes == other.size_bytes && [one, other].iter().any(|it| matches!(it.form, Form::Listed(_)))
+    let has_file = one.form.is_file() || other.form.is_file();
+    let has_other_name = !one.form.is_named_by_content() || !other.form.is_named_by_content();
+    one.size_bytes == other.size_bytes && has_file && has_other_name
 }

@@ -108,6 +108,7 @@ pub(super) async fn artifacts(app: &mut App) -> anyhow::Result<()> {
     app.provide(placement.artifacts.clone());
 
     let uploads = ProjectArtifacts::new(placement.artifacts.store.clone(), app.records.clone());
+    uploads.load_archive_names()?;
     let uploads = app.provide(uploads);
     background::every("upload_owners", storage::COLLECT_EVERY, &app.stop, uploads, storage::prune_uploads);
     Ok(())

@@ -70,10 +70,11 @@ pub(crate) async fn store_output(
     adapter: &dyn Adapter,
     key: RunKey,
     output: &OutputFound,
+    naming: Naming,
 ) -> Result<Option<Stored>, AdapterError> {
     // Copying the file reports why it cannot be read.
     let Ok(Some(descriptor)) = read_descriptor(adapter, &output.source).await else { return Ok(None) };
-    commit(store, adapter, key, descriptor, Naming::Content).await.map(Some)
+    commit(store, adapter, key, descriptor, naming).await.map(Some)
 }
 
 async fn read_descriptor(adapter: &dyn Adapter, path: &Path) -> Result<Option<Descriptor>, AdapterError> {

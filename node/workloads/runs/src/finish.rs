@@ -1,13 +1,15 @@
 //! Stores an ended run's logs, outputs and report in the artifact store. They stay pinned until the origin has them, and
 //! custodians may fetch them too. Each is stored on its own, so that one failure does not cost the others.
 
+use crate::delivery::store_output;
 use crate::job::figures_of;
 use crate::logs::store::{put_logs, put_rank_logs};
 use crate::outage::wait_for_backend;
 use crate::report;
 use adapter_contract::contract::{Adapter, AdapterError, OutputFound, RunEnd, RunKey};
-use adapter_files::outputs::executable_marker;
 use adapter_files::outputs::report::NoteKind;
+use adapter_files::outputs::{executable_marker, is_result_of};
+use adapter_files::store::Naming;
 use bytes::Bytes;
 use consensus_core::negotiation::{FileRef, RunOutcome};
 use cpi::ids::MemberId;
@@ -156,10 +158,11 @@ impl Finisher {
         has_succeeded: bool,
     ) -> Result<Option<Stored>, AdapterError> {
         let RunKey { task, fence } = self.key;
+        let naming = self.naming_of(output);
         let mut attempts = 0;
         let mut has_waited = false;
         loop {
-            let error = match crate::delivery::store_output(store, self.adapter.as_ref(), self.key, output).await {
+            let error = match store_output(store, self.adapter.as_ref(), self.key, output, naming).await {
                 Err(error) => error,
                 stored => return stored,
             };
@@ -179,6 +182,14 @@ impl Finisher {
             }
             tokio::time::sleep(SPACE_POLL_INTERVAL).await;
         }
+    }
+
+    /// A dataset lists its archives by their SHA-256.
+    fn naming_of(&self, output: &OutputFound) -> Naming {
+        let spec = &self.keepers.spec;
+        let mut datasets = spec.job.dataset_outputs.iter().filter_map(|dataset| spec.outputs.get(dataset.index));
+        let is_dataset = datasets.any(|declared| is_result_of(&declared.path, &output.path));
+        if is_dataset { Naming::Content } else { Naming::Manifest }
     }
 
     /// Repeats a write: a few times after an error, and without limit while it lacks space.

@@ -5,6 +5,7 @@ use adapter_contract::contract::{Adapter, OutputFound, RunEnd, RunKey, RunOutput
 use adapter_files::outputs::report::{
     KEEP_UPLOADS_VARIABLE, LEFT_BEHIND_OUTPUT, REPORT_BYTES_MAX, REPORT_LOG, REPORT_OUTPUT, Report,
 };
+use adapter_files::store::Naming;
 use consensus_core::negotiation::FileRef;
 use cpi::ids::MemberId;
 use cpi::task::job::{JobFeatures, TaskDocument};
@@ -51,7 +52,8 @@ pub(super) async fn keep_left_behind(
 ) {
     let Some(summary) = report.left_behind.as_mut().filter(|summary| summary.kept_files > 0) else { return };
     let Some(archive) = archive else { return summary.lose("the backend did not return them".to_owned()) };
-    let delivered = match crate::delivery::store_output(store, adapter, key, &archive).await {
+    // Clients get this digest from the report, before their node has the archive and could hash it.
+    let delivered = match crate::delivery::store_output(store, adapter, key, &archive, Naming::Content).await {
         Ok(delivered) => delivered,
         Err(error) => return summary.lose(format!("the provider failed to store them: {}", error.reason.detail)),
     };

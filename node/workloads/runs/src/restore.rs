@@ -97,9 +97,10 @@ fn prepare(
 
     let path = RESTORED_INPUT.to_owned();
     let Some(manifest) = manifest else {
-        let digest = store.as_archive(&restore.digest)?.digest;
-        store.lay_out(key, &[digest]).map_err(io::Error::other)?;
-        return Ok((RunInput { path, source: store.input_path(key, &digest), digest, executable: false }, None));
+        store.lay_out(key, &[restore.digest]).map_err(io::Error::other)?;
+        let source = store.input_path(key, &restore.digest);
+        let digest = store.expected_sha256(restore.digest);
+        return Ok((RunInput { path, source, digest, executable: false }, None));
     };
 
     // This creates the folder of the run's inputs.

@@ -4,6 +4,7 @@ import hashlib
 import os
 import secrets
 import shutil
+import struct
 import tarfile
 import tempfile
 from collections.abc import Iterable, Iterator
@@ -20,9 +21,17 @@ from .models import Artifact
 
 
 def save(
-    artifact: Artifact, chunks: Iterable[bytes], root: Path, names: Names, merge: Merge | None = None
+    artifact: Artifact,
+    chunks: Iterable[bytes],
+    root: Path,
+    names: Names,
+    merge: Merge | None = None,
+    chunk_list: bytes = b"",
 ) -> list[Path]:
-    """Verifies an output and writes it below `root`. Returns the places of its files and links."""
+    """Verifies an output and writes it below `root`. Returns the places of its files and links.
+
+    An archive is verified by its `chunk_list`, if that is given, and otherwise by its digest.
+    """
     if artifact.unpack_into is None:
         names.add_file(artifact.path)
         path = _place(root, artifact.path, names)
@@ -31,7 +40,10 @@ def save(
                 _receive(artifact, chunks, file)
             return _commit(draft, path, merge)
     with tempfile.TemporaryFile(dir=root) as file:
-        _receive(artifact, chunks, file)
+        if chunk_list:
+            _receive_listed(artifact, chunks, chunk_list, file)
+        else:
+            _receive(artifact, chunks, file)
         file.seek(0)
         with tarfile.open(fileobj=file, mode="r:") as archive:
             return list(_unpack(archive, root, artifact.unpack_into, names, merge))
@@ -44,6 +56,25 @@ def _receive(artifact: Artifact, chunks: Iterable[bytes], file: IO[bytes]) -> No
         file.write(chunk)
     if f"sha256:{found.hexdigest()}" != artifact.digest:
         raise CausewayError(f"the output {artifact.path!r} does not match its digest")
+
+
+def _receive_listed(artifact: Artifact, chunks: Iterable[bytes], chunk_list: bytes, file: IO[bytes]) -> None:
+    mismatch = CausewayError(f"the output {artifact.path!r} does not match its list of chunks")
+    received = iter(chunks)
+    pending = bytearray()
+
+    for digest, size_bytes in struct.iter_unpack(">32sI", chunk_list):
+        while len(pending) < size_bytes and (more := next(received, None)) is not None:
+            pending += more
+
+        content = pending[:size_bytes]
+        del pending[:size_bytes]
+        if hashlib.sha256(content).digest() != digest:
+            raise mismatch
+        file.write(content)
+
+    if pending or any(received):
+        raise mismatch
 
 
 def _unpack(archive: tarfile.TarFile, root: Path, into: str, names: Names, merge: Merge | None) -> Iterator[Path]:

@@ -19,6 +19,7 @@ from typing import Any, Self
 from urllib.parse import quote
 
 from ._chips import Chips
+from ._chunks import CHUNKED_BYTES_MIN
 from ._datasets import DatasetCalls, warn_of_unpurged
 from ._http import Connection, Outage
 from ._inputs import Inputs
@@ -329,7 +330,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         task = self.get(task)
         if not task.ended:
             raise CausewayError(f"task {task.id} is still {task.state}: wait for it first")
-        return self._save(self.artifacts(task), Path(folder), task, are_outputs=True)
+        return self._save(self._stored_outputs(task), Path(folder), task, are_outputs=True)
 
     def reports(self, task: Task | str) -> list[RunReport]:
         """Returns the reports of the ended runs that have one, oldest first."""
@@ -353,7 +354,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         self, task: Task | str, folder: str | os.PathLike[str], *, checkpoint: Checkpoint | int | str | None = None
     ) -> list[Path]:
         """Unpacks the latest checkpoint, or the one with this number or digest, over the files in `folder`."""
-        params = _given(checkpoint=_selector(checkpoint))
+        params = _given(checkpoint=_selector(checkpoint), stored_names=True)
         found = Checkpoint.parse(self._connection.call_when_ready("GET", _path(task) + "/checkpoint", params=params))
         return self._save([Artifact("checkpoint", found.digest, found.size_bytes, False, ".")], Path(folder), None)
 
@@ -479,6 +480,19 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
                 if time.monotonic() >= deadline:
                     raise WaitTimeout(f"the task's state is unknown: {error}") from error
 
+    def _stored_outputs(self, task: Task | str) -> list[Artifact]:
+        """Like `artifacts`, without having the node hash large folders."""
+        params = {"wait": True, "stored_names": True}
+        page = self._connection.call_when_ready("GET", _path(task) + "/artifacts", params=params)
+        return [Artifact.parse(item) for item in page["items"]]
+
+    def _chunk_list(self, artifact: Artifact) -> bytes:
+        """The digest of a large folder need not be a SHA-256, so its chunks are verified."""
+        if artifact.unpack_into is None or artifact.size_bytes < CHUNKED_BYTES_MIN:
+            return b""
+        with self._connection.open("GET", f"/v1/artifacts/{artifact.digest}/chunks") as response:
+            return response.read()
+
     def _save(self, artifacts: list[Artifact], root: Path, task: Task | None, are_outputs: bool = False) -> list[Path]:
         """With `task`, keeps what changed in `root` after its submission."""
         written: list[Path] = []
@@ -487,7 +501,8 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             merge = Merge.prepare(self._connection, task, root, self._submitted.get(task.id)) if task else None
             names = Names(root)
             for artifact in artifacts:
-                written += save(artifact, self._connection.download(artifact.digest), root, names, merge)
+                chunk_list = self._chunk_list(artifact)
+                written += save(artifact, self._connection.download(artifact.digest), root, names, merge, chunk_list)
             names.report()
             if merge and are_outputs:
                 merge.record_checkpoint(written)

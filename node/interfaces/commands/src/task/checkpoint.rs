@@ -95,17 +95,17 @@ pub(super) async fn run(context: &Context, arguments: CheckpointArgs) -> Result<
         }
         return output.list(&list.json, COLUMNS, "digest");
     }
+    // A download verifies chunks, so the node need not hash the archive.
+    let query = vec![("checkpoint", at.clone()), ("stored_names", target.is_some().then(|| "true".to_owned()))];
     let known = task.status().await?.checkpoint.clone();
     let found = task
         .call(async |client| {
-            let found =
-                when_arrived(output, || client.get_as::<TaskCheckpointView>(&path, vec![("checkpoint", at.clone())]))
-                    .await?;
+            let found = when_arrived(output, || client.get_as::<TaskCheckpointView>(&path, query.clone())).await?;
             if let Some(target) = &target {
                 match fetch_archive(client, output, &as_archive(&found), target).await {
                     // The request makes the node fetch another region's copy.
                     Err(error) if lost_copy(&error).is_some() && !is_stdout(target) => {
-                        let request = || client.get_as::<TaskCheckpointView>(&path, vec![("checkpoint", at.clone())]);
+                        let request = || client.get_as::<TaskCheckpointView>(&path, query.clone());
                         let found = when_arrived(output, request).await.map_err(|_| error)?;
                         return fetch_archive(client, output, &as_archive(&found), target).await.map(|()| found);
                     }

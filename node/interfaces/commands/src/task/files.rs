@@ -17,6 +17,7 @@ mod project;
 mod reuse;
 mod saved;
 mod upload;
+mod verifier;
 
 pub(crate) use checkout::Checkout;
 pub(crate) use dataset::{download_folder, upload_folder};

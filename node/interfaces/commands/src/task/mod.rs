@@ -363,7 +363,8 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             let task = TaskClient::open(context, &id)?;
             match folder {
                 None => {
-                    let page = task.call(async |client| client.get(&task.path("/artifacts"), Vec::new()).await).await?;
+                    let query = || vec![("stored_names", Some("true".to_owned()))];
+                    let page = task.call(async |client| client.get(&task.path("/artifacts"), query()).await).await?;
                     output.list(&page, ARTIFACTS, "path")?;
                     if items(&page).iter().any(|item| item["expired"] == true) {
                         output.say("these outputs have expired, and can no longer be downloaded");

@@ -11,8 +11,8 @@
 
 use crate::store::{ArtifactStore, digest_at};
 use crate::upkeep::Proceed;
-use adapter_files::chunks::{CHUNK_BYTES_MAX, ChunkList, Chunker};
-use adapter_files::store::encode_chunks;
+use adapter_files::chunks::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, Chunk, ChunkList, Chunker};
+use adapter_files::store::{FolderManifest, encode_chunks};
 use cpi::ids::{ContentDigest, TaskId};
 use node_storage::encrypted::cipher::{PIECE_BYTES, Seal};
 use node_storage::encrypted::content::Source;
@@ -76,6 +76,12 @@ impl ArtifactStore {
             let table = self.read_table(digest).ok().filter(|table| table.form.is_file())?;
             ChunkList::parse(encode_chunks(&table.chunks()), table.size_bytes).ok()
         })
+    }
+
+    /// The list by which a client verifies a download, and skips what it has. Reads no content. Blocking.
+    pub(crate) fn list_for_client(&self, digest: &ContentDigest) -> io::Result<ChunkList> {
+        let folder = self.view(digest)?.and_then(|view| view.layout.named_folder());
+        Ok(folder.map_or_else(|| self.known_list(digest).unwrap_or_default(), |it| archive_list(&it.manifest)))
     }
 
     /// Reads an artifact's list, or computes it, which reads the whole artifact. Blocking.
@@ -172,6 +178,32 @@ impl ArtifactStore {
         }
         Ok(())
     }
+}
+
+/// Cuts a folder's tar archive at its files: each chunk is one of a file's own, or the padding and headers between them.
+fn archive_list(manifest: &FolderManifest) -> ChunkList {
+    let mut chunks = Vec::new();
+    let mut between = Vec::new();
+    let mut entry_bytes = 0;
+
+    for entry in manifest.entries() {
+        between.extend(entry.tar_header());
+        entry_bytes += entry.archive_bytes();
+
+        let parts = entry.content.parts().unwrap_or_default();
+        if !parts.is_empty() || between.len() >= CHUNK_BYTES_MIN {
+            chunks.push(Chunk::of(&between));
+            chunks.extend(parts);
+
+            let padding = entry.archive_bytes() - entry.header_bytes() - entry.content.size_bytes();
+            between = vec![0; padding as usize];
+        }
+    }
+
+    let end_bytes = manifest.archive_bytes() - entry_bytes;
+    between.resize(between.len() + end_bytes as usize, 0);
+    chunks.push(Chunk::of(&between));
+    ChunkList::of(&chunks)
 }
 
 /// What a list's file is authenticated as, so that it cannot stand in for the artifact or for another list.

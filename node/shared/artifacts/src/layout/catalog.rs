@@ -6,7 +6,7 @@ use crate::objects::{Hold, ObjectId, Objects, if_found};
 use crate::store::ArtifactStore;
 use adapter_contract::sync::lock;
 use adapter_files::chunks::{BackgroundChunker, CHUNKED_BYTES_MIN};
-use adapter_files::store::{Hasher, Naming};
+use adapter_files::store::{Hasher, Naming, ReadError};
 use cpi::ids::ContentDigest;
 use node_storage::encrypted::cipher::PIECE_BYTES;
 use node_storage::encrypted::content::Source;
@@ -25,8 +25,10 @@ pub(crate) struct Summary {
     pub hold: Arc<Hold>,
     /// Shared by all who have the artifact open.
     loaded: Mutex<Weak<Layout>>,
-    /// Held while the artifact is read to get its second name.
-    pub naming: Arc<tokio::sync::Mutex<()>>,
+    /// Held while the artifact is read to get its second name. Has the failure of a read that no caller waited for.
+    pub naming: Arc<tokio::sync::Mutex<Option<ReadError>>>,
+    /// The SHA-256 of a folder's archive, once that has been written out for a run.
+    pub archive_sha256: OnceLock<ContentDigest>,
     /// The digest of its first bytes, once it has been compared with another (`twins`).
     pub head: OnceLock<ContentDigest>,
 }
@@ -45,6 +47,7 @@ impl Summary {
             hold,
             loaded: Mutex::default(),
             naming: Arc::default(),
+            archive_sha256: OnceLock::new(),
             head: OnceLock::new(),
         })
     }
@@ -98,6 +101,10 @@ impl Catalog {
 
     pub fn drop_cache(&self) {
         lock(&self.latest).take();
+    }
+
+    pub fn add_archive(&self, name: ContentDigest, archive: Stored) {
+        lock(&self.archives).insert(name, archive);
     }
 
     pub fn take_archive(&self, folder: &ContentDigest) -> Option<ContentDigest> {
@@ -261,7 +268,7 @@ impl ArtifactStore {
             None => Layout::file(rows),
         };
         let archive = self.add_by_content(&layout)?;
-        lock(&self.catalog().archives).insert(*digest, archive);
+        self.catalog().add_archive(*digest, archive);
 
         // A later save may have replaced the folder while it was read.
         let mut pins = self.pins();

@@ -5,6 +5,7 @@ use crate::chunked::upload::BodyReader;
 use crate::names::parse_stated_sha256;
 use crate::names::{REQUEST_WAIT, prove_sha256};
 use crate::projects::ProjectArtifacts;
+use crate::reads;
 use crate::verify::ReadBudget;
 use axum::body::Body;
 use axum::extract::State;
@@ -44,7 +45,8 @@ fn reader(body: Body) -> BodyReader {
 }
 
 /// Lists the chunks of an artifact in the format of an upload, so that a client can download only those that it lacks.
-/// The list is empty for an artifact below 8 MiB, and may be so for a larger one.
+/// The list is empty for an artifact below 8 MiB, and may be so for a larger one that is named by its SHA-256. A folder's
+/// archive may have chunks of any length up to 4 MiB.
 #[utoipa::path(get, path = "/v1/artifacts/{digest}/chunks", tag = "artifacts",
     params(("digest" = String, Path, description = "`sha256:` and 64 hexadecimal digits")),
     responses((status = 200, description = "The list", body = String, content_type = "application/octet-stream")))]
@@ -58,9 +60,10 @@ pub async fn list(
     let absent = || ApiError::not_found(format!("artifact {digest}"));
     prove_sha256(&state, &caller, digest, REQUEST_WAIT).await?;
     readable_size(&state, &caller, &digest).await?.ok_or_else(absent)?;
-    let list = spawn_blocking(move || artifacts.store.known_list(&digest)).await;
+    let list = spawn_blocking(move || artifacts.store.list_for_client(&digest)).await;
     let list = list.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
-    Ok(list.unwrap_or_default().as_bytes().to_vec())
+    let list = list.map_err(|error| reads::problem(&digest.to_string(), &reads::classify(&error)))?;
+    Ok(list.as_bytes().to_vec())
 }
 
 /// Begins or resumes an upload in chunks. The body lists them, each as its SHA-256 and its length in four big-endian

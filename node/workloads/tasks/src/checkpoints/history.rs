@@ -92,9 +92,10 @@ impl TaskCheckpoints {
     /// Whether `selector` is the checkpoint's number, or begins one of its digests.
     pub(super) fn is_selected(&self, checkpoint: Checkpoint, selector: &str) -> bool {
         let hex = selector.strip_prefix("sha256:").unwrap_or(selector);
-        let mut names = self.known_archive(checkpoint).into_iter().chain([checkpoint]);
+        let archive = self.fetcher.store().known_archive(&checkpoint.digest);
+        let mut names = archive.map(|archive| archive.digest).into_iter().chain([checkpoint.digest]);
         selector.parse() == Ok(checkpoint.sequence)
-            || (hex.len() >= DIGEST_PREFIX_CHARS_MIN && names.any(|named| named.digest.hex().starts_with(hex)))
+            || (hex.len() >= DIGEST_PREFIX_CHARS_MIN && names.any(|name| name.hex().starts_with(hex)))
     }
 }
 

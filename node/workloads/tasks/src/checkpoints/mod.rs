@@ -9,7 +9,6 @@
 //! next run -- Latest --> a majority of the custodians -> fetch from one that stores it, or from the last provider
 //! ```
 
-mod archives;
 mod custodian;
 mod delivery;
 mod fallback;
@@ -130,20 +129,12 @@ pub struct TaskCheckpoints {
     records_lock: Arc<tokio::sync::Mutex<()>>,
     /// Held while a [`CopyState`] changes.
     copies_lock: Arc<tokio::sync::Mutex<()>>,
-    conversions: Arc<archives::Conversions>,
 }
 
 impl TaskCheckpoints {
     /// Creates the service, which moves archives with `fetcher`.
     pub fn new(peers: RunPeers, fetcher: ArtifactFetcher) -> Self {
-        Self {
-            peers,
-            fetcher,
-            transfers: Arc::default(),
-            records_lock: Arc::default(),
-            copies_lock: Arc::default(),
-            conversions: Arc::default(),
-        }
+        Self { peers, fetcher, transfers: Arc::default(), records_lock: Arc::default(), copies_lock: Arc::default() }
     }
 
     pub(crate) fn fetcher(&self) -> &ArtifactFetcher {

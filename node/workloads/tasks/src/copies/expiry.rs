@@ -88,7 +88,7 @@ impl TaskService {
         if let Some(latest) = records.checkpoints(id)?.latest.filter(|_| digests.is_empty())
             && records.checkpoint_history(id)?.retried_as.is_none()
         {
-            digests.push(self.checkpoints()?.known_archive(latest).unwrap_or(latest).digest);
+            digests.push(latest.digest);
         }
 
         for digest in digests.iter().filter(|digest| !self.parts.store.is_discarded(id, digest)) {

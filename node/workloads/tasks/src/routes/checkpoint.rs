@@ -7,6 +7,10 @@ use node_api::problem::ApiError;
 use node_api::tasks::checkpoint::{TaskCheckpointList, TaskCheckpointView};
 use node_http::extract::{Json, Path, Query, Service};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a request waits for the SHA-256 of an archive.
+const ARCHIVE_WAIT: Duration = Duration::from_secs(3);
 
 /// Selects a checkpoint.
 #[derive(serde::Deserialize, utoipa::IntoParams)]
@@ -14,6 +18,9 @@ use std::sync::Arc;
 pub struct CheckpointQuery {
     /// Its number, or at least 8 digits of its digest. Default: the latest.
     checkpoint: Option<String>,
+    /// Return the digest under which it is stored, as in the list of a task's outputs.
+    #[serde(default)]
+    stored_names: bool,
 }
 
 /// Returns a checkpoint of a task; download its archive from `/v1/artifacts/{digest}`. If only another region
@@ -30,12 +37,13 @@ pub async fn checkpoint(
     let task = tasks.find(task_id(&id)?)?;
     tasks.check_not_deleted(task.record.task)?;
     let found = checkpoints.obtain(&task, query.checkpoint.as_deref(), true).await?;
-    let found = found.ok_or_else(|| ApiError::not_found(format!("checkpoint of task {id}")))?;
+    let mut found = found.ok_or_else(|| ApiError::not_found(format!("checkpoint of task {id}")))?;
 
-    let archive = checkpoints.archive_of(found).await;
-    let archive = archive.map_err(|error| node_artifacts::reads::problem("the checkpoint", &error))?;
-    let archive = archive.ok_or_else(|| not_ready("preparing the checkpoint's archive"))?;
-    Ok(Json(view(&archive, &tasks.parts.members)))
+    if !query.stored_names {
+        let sha256 = tasks.uploads().archive_name(found.digest, ARCHIVE_WAIT).await?;
+        found.digest = sha256.ok_or_else(|| not_ready("preparing the checkpoint's archive"))?;
+    }
+    Ok(Json(view(&found, &tasks.parts.members)))
 }
 
 /// Lists the checkpoints that are kept of a task, and reports if none is being saved.

@@ -7,6 +7,7 @@ mod events;
 pub(crate) mod list;
 mod logs;
 mod merged_logs;
+mod outputs;
 mod purchase;
 mod quotas;
 mod raise;
@@ -51,7 +52,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         raise::quote => Task(View),
         raise::raise => Task(Submit),
         tasks::ticket => Task(View),
-        tasks::artifacts => Task(View),
+        outputs::artifacts => Task(View),
         transfer::transfer => Task(View),
         checkpoint::checkpoint => Task(Outputs),
         checkpoint::checkpoints => Task(Outputs),

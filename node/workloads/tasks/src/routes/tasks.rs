@@ -15,7 +15,7 @@ use node_api::problem::{ApiError, Code};
 use node_api::tasks::places::{DatumPlacesView, PlacesView};
 use node_api::tasks::table::{DIRTY_SUFFIX, GIT_COMMIT_HEADER};
 use node_api::tasks::ticket::{TICKET_HEADER, TicketView};
-use node_api::tasks::{ArtifactView, ExplainView, PlanView, Submitted, TaskView};
+use node_api::tasks::{ExplainView, PlanView, Submitted, TaskView};
 use node_artifacts::names::{REQUEST_WAIT, prove_sha256};
 use node_artifacts::projects::may_read;
 use node_http::caller::{Caller, Creator};
@@ -303,45 +303,6 @@ pub async fn ticket(
 ) -> Result<Json<TicketView>, ApiError> {
     let id = task_id(&id)?;
     Ok(Json(tickets?.0.issue(&caller, id).await?))
-}
-
-/// Options for listing outputs.
-#[derive(Debug, Clone, Default, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-#[serde(deny_unknown_fields)]
-pub struct ArtifactsQuery {
-    /// Wait for outputs that are being fetched from another custodian. Returns `busy` if they have not arrived after 5
-    /// s.
-    #[serde(default)]
-    pub wait: bool,
-}
-
-/// Lists a task's outputs, or those of an array's elements in a folder for each index. Download each from `/v1/artifacts/{digest}`.
-#[utoipa::path(get, path = "/v1/tasks/{id}/artifacts", tag = "tasks",
-    params(("id" = String, Path, description = "The task's id"), ArtifactsQuery),
-    responses((status = 200, description = "The outputs", body = Page<ArtifactView>)))]
-pub async fn artifacts(
-    Service(service): Service<Arc<TaskService>>,
-    Path(id): Path<String>,
-    Query(query): Query<ArtifactsQuery>,
-) -> Result<Json<Page<ArtifactView>>, ApiError> {
-    let id = task_id(&id)?;
-    let mut task = service.get(id)?;
-    if task.array.is_some() {
-        task.artifacts = service.array_artifacts(id, query.wait).await?;
-    } else {
-        let is_old = matches!(service.check_retention(id), Err(TaskError::Expired { .. }));
-        let store = &service.parts.store;
-        for output in &mut task.artifacts {
-            let is_gone = |digest| store.is_discarded(id, &digest) || (is_old && store.size(&digest).is_none());
-            output.expired = output.digest.parse().is_ok_and(is_gone);
-        }
-    }
-    if query.wait {
-        service.await_results(id).await?;
-    }
-    let total = Some(task.artifacts.len() as u64);
-    Ok(Json(Page { items: task.artifacts, next_page_token: None, total }))
 }
 
 /// The commit that a submission names.

@@ -118,7 +118,7 @@ impl TaskService {
         Ok(digests)
     }
 
-    pub(super) fn uploads(&self) -> ProjectArtifacts {
+    pub(crate) fn uploads(&self) -> ProjectArtifacts {
         ProjectArtifacts::new(self.parts.store.clone(), self.store_of_records().clone())
     }
 
@@ -132,7 +132,7 @@ impl TaskService {
         Ok(())
     }
 
-    /// What those of `digests` that involve list names would be called without them.
+    /// The SHA-256 of those of `digests` that are other names, where it is known.
     pub(crate) fn sha256_names(
         &self,
         digests: impl Iterator<Item = ContentDigest>,

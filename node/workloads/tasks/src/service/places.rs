@@ -130,6 +130,9 @@ impl TaskService {
 
         let digests = written.iter().map(|version| version.digest).chain(checkpoint);
         data.outputs.extend(digests.map(|digest| digest.to_string()));
+
+        let archives = self.sha256_names(data.outputs.iter().filter_map(|text| text.parse().ok()))?;
+        data.outputs.extend(archives.into_values());
         Ok(data)
     }
 }

@@ -33,7 +33,7 @@ export function Outputs({ task }: { task: Task }): ReactNode {
   const listed = api.useQuery(
     'get',
     '/v1/tasks/{id}/artifacts',
-    { params: { path: { id: task.id } } },
+    { params: { path: { id: task.id }, query: { stored_names: true } } },
     { enabled: task.artifacts.length > 0 },
   );
   const missing = task.missing_outputs?.map(({ path }) => path) ?? [];

@@ -213,7 +213,7 @@ class CausewayJob(submitit.Job[R]):
         self.wait()
         client = self.watcher.client
         task = client.get(self.job_id.replace("_", "."))
-        outputs = [artifact for artifact in client.artifacts(task) if not _has_results(artifact)]
+        outputs = [artifact for artifact in client._stored_outputs(task) if not _has_results(artifact)]
         return client._save(outputs, Path(folder), task, are_outputs=True)
 
     def _get_outcome_and_result(self) -> tuple[str, Any]:
@@ -251,7 +251,7 @@ class CausewayJob(submitit.Job[R]):
 
         client = self.watcher.client
         with tempfile.TemporaryDirectory() as scratch:
-            client._save(list(filter(_has_results, client.artifacts(task))), Path(scratch), None)
+            client._save(list(filter(_has_results, client._stored_outputs(task))), Path(scratch), None)
 
             for paths in map(self._paths_of, self._all_tasks):
                 result = Path(scratch, RESULTS, paths.result_pickle.name)

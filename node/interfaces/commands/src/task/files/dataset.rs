@@ -5,6 +5,7 @@ use super::download::{receive_digest, receive_named, report_reuse};
 use super::partial::{Download, download};
 use super::reuse::LocalFiles;
 use super::upload::Inputs;
+use super::verifier::Verifier;
 use super::{progress, some_of, use_slashes};
 use crate::client::Client;
 use crate::exit::CliError;
@@ -153,6 +154,7 @@ pub(crate) async fn download_folder(
             name: &file.path,
             source: source_of(digest),
             digest,
+            chunks: &[],
             size_bytes,
             is_executable,
             is_archive: false,
@@ -162,7 +164,7 @@ pub(crate) async fn download_folder(
             move_file(&whole.path, target, &file.path, mode, &options, None).map_err(failed)?;
             continue;
         }
-        receive_named(client, source_of(digest), digest, &bar, move |content| {
+        receive_named(client, source_of(digest), Verifier::new(digest, &[]), &bar, move |content| {
             place_file(content, &folder, &file.path, mode, &options).map_err(failed)
         })
         .await?;
@@ -181,6 +183,7 @@ pub(crate) async fn download_folder(
             name: "an archive",
             source: source_of(digest),
             digest,
+            chunks: &[],
             size_bytes,
             is_executable: false,
             is_archive: true,
@@ -191,7 +194,7 @@ pub(crate) async fn download_folder(
             unpack(&whole.file, target, ".", &options).map_err(failed)?;
             continue;
         }
-        let archive = receive_named(client, source_of(digest), digest, &bar, move |content| {
+        let archive = receive_named(client, source_of(digest), Verifier::new(digest, &[]), &bar, move |content| {
             // Nothing is unpacked before the whole archive is verified.
             let mut archive = tempfile::tempfile_in(&folder)?;
             io::copy(&mut io::BufReader::with_capacity(256 << 10, content), &mut archive)?;

@@ -4,6 +4,7 @@ use super::baseline::merge_into;
 use super::names::Names;
 use super::partial::{self, Download, Downloaded};
 use super::reuse::LocalFiles;
+use super::verifier::Verifier;
 use super::{NAMES_SHOWN, progress};
 use crate::client::{Client, encode};
 use crate::exit::{CliError, Exit};
@@ -11,7 +12,7 @@ use crate::output::{Output, bytes, ignore_closed_pipe};
 use crate::reply::Reply;
 use adapter_contract::sync::lock;
 use adapter_files::archive::{ArchiveError, Merge, UnpackOptions, move_file, place_file, unpack_only};
-use adapter_files::chunks::CHUNKED_BYTES_MIN;
+use adapter_files::chunks::{CHUNKED_BYTES_MIN, Chunk};
 use adapter_files::portable::local_path;
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
@@ -22,7 +23,6 @@ use futures::stream::BoxStream;
 use indicatif::ProgressBar;
 use node_api::page::Page;
 use node_api::tasks::{ArtifactView, TaskView};
-use sha2::{Digest as _, Sha256};
 use std::io::{self, Read, Seek as _, Write as _};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -216,7 +216,8 @@ fn report_conflicts(output: &Output, conflicts: &[(PathBuf, PathBuf)]) {
 }
 
 async fn print_whole(client: &Client, item: &ArtifactView) -> Result<(), CliError> {
-    match receive(client, item, &ProgressBar::hidden(), print).await {
+    let chunks = chunks_to_verify(client, item).await?;
+    match receive(client, item, &chunks, &ProgressBar::hidden(), print).await {
         // Another custodian would print the beginning again.
         Err(error @ (CliError::Connect { .. } | CliError::TimedOut { .. })) => {
             Err(CliError::failed(Exit::Unavailable, &error))
@@ -272,14 +273,7 @@ async fn save_all(
             merge: merge.cloned(),
             names: Arc::clone(&names),
         };
-        let received = match download_whole(client, output, item, folder, &bar).await {
-            Ok(Some(whole)) => tokio::task::spawn_blocking(move || job.run(Received::Whole(&whole)))
-                .await
-                .map_err(anyhow::Error::new)?,
-            Ok(None) => receive(client, item, &bar, move |content| job.run(Received::Stream(content))).await,
-            Err(error) => Err(error),
-        };
-        match received {
+        match save_one(client, output, job, &bar).await {
             Ok(None) => {}
             Ok(Some(line)) => {
                 bar.suspend(|| output.detail(&line));
@@ -305,6 +299,27 @@ async fn save_all(
     failure.map_or(Ok(saved.len()), Err)
 }
 
+async fn save_one(client: &Client, output: &Output, job: Save, bar: &ProgressBar) -> Result<Option<String>, CliError> {
+    let item = job.item.clone();
+    let chunks = chunks_to_verify(client, &item).await?;
+
+    match download_whole(client, output, &item, &chunks, &job.folder, bar).await? {
+        Some(whole) => {
+            tokio::task::spawn_blocking(move || job.run(Received::Whole(&whole))).await.map_err(anyhow::Error::new)?
+        }
+        None => receive(client, &item, &chunks, bar, move |content| job.run(Received::Stream(content))).await,
+    }
+}
+
+/// The chunks of a large folder's archive, since its digest need not be a SHA-256. Empty for any other output.
+async fn chunks_to_verify(client: &Client, item: &ArtifactView) -> Result<Vec<Chunk>, CliError> {
+    let is_large_folder = item.unpack_into.is_some() && item.size_bytes >= CHUNKED_BYTES_MIN && !item.expired;
+    match item.digest.parse() {
+        Ok(digest) if is_large_folder => client.chunk_list(digest).await,
+        _ => Ok(Vec::new()),
+    }
+}
+
 /// One line in place of a line for each saved output.
 fn download_summary(saved: &[String]) -> String {
     const SHOWN: usize = 3;
@@ -320,6 +335,7 @@ async fn download_whole(
     client: &Client,
     output: &Output,
     item: &ArtifactView,
+    chunks: &[Chunk],
     folder: &Path,
     bar: &ProgressBar,
 ) -> Result<Option<Downloaded>, CliError> {
@@ -334,7 +350,7 @@ async fn download_whole(
     let local = Arc::new(tokio::task::spawn_blocking(read).await.map_err(anyhow::Error::new)?.unwrap_or_default());
     bar.set_message("downloading");
     let (is_executable, is_archive) = (item.executable, item.unpack_into.is_some());
-    let download = Download { name: &item.path, source: digest, digest, size_bytes, is_executable, is_archive };
+    let download = Download { name: &item.path, source: digest, digest, chunks, size_bytes, is_executable, is_archive };
     let whole = partial::download(client, &download, folder, &local, bar).await?;
     bar.suspend(|| report_reuse(output, whole.as_ref().map_or(0, |whole| whole.reused_bytes), size_bytes));
     Ok(whole)
@@ -430,7 +446,10 @@ impl Save {
 async fn arrived_outputs(client: &Client, output: &Output, id: &str) -> Result<Reply<Page<ArtifactView>>, CliError> {
     let path = format!("/v1/tasks/{}/artifacts", encode(id));
     loop {
-        match client.get_as(&path, vec![("wait", Some("true".to_owned()))]).await {
+        match client
+            .get_as(&path, vec![("wait", Some("true".to_owned())), ("stored_names", Some("true".to_owned()))])
+            .await
+        {
             Err(CliError::Problem(problem)) if problem.reason.as_deref() == Some(ReasonCode::Busy.code()) => {
                 output.say(&problem.detail);
                 tokio::time::sleep(Duration::from_secs(problem.retry_after_s.unwrap_or(1))).await;
@@ -444,6 +463,7 @@ async fn arrived_outputs(client: &Client, output: &Output, id: &str) -> Result<R
 async fn receive<T: Send + 'static>(
     client: &Client,
     item: &ArtifactView,
+    chunks: &[Chunk],
     bar: &ProgressBar,
     consume: impl FnOnce(&mut dyn Read) -> Result<T, CliError> + Send + 'static,
 ) -> Result<T, CliError> {
@@ -451,8 +471,8 @@ async fn receive<T: Send + 'static>(
         let why = "was deleted or has expired (`artifacts.result_ttl_s` after the task's end); run the task again";
         return Err(CliError::Failed { message: format!("output {:?} {why}", shown_name(item)), exit: Exit::NotFound });
     }
-    let expected = item.digest.parse().map_err(|error| anyhow!("the node returned an invalid digest: {error}"))?;
-    receive_digest(client, expected, bar, consume).await
+    let digest = item.digest.parse().map_err(|error| anyhow!("the node returned an invalid digest: {error}"))?;
+    receive_named(client, digest, Verifier::new(digest, chunks), bar, consume).await
 }
 
 pub(super) async fn receive_digest<T: Send + 'static>(
@@ -461,19 +481,19 @@ pub(super) async fn receive_digest<T: Send + 'static>(
     bar: &ProgressBar,
     consume: impl FnOnce(&mut dyn Read) -> Result<T, CliError> + Send + 'static,
 ) -> Result<T, CliError> {
-    receive_named(client, expected, expected, bar, consume).await
+    receive_named(client, expected, Verifier::new(expected, &[]), bar, consume).await
 }
 
-/// Downloads the artifact `source`, whose SHA-256 is `expected`.
+/// Downloads the artifact `source`.
 pub(super) async fn receive_named<T: Send + 'static>(
     client: &Client,
     source: ContentDigest,
-    expected: ContentDigest,
+    verifier: Verifier,
     bar: &ProgressBar,
     consume: impl FnOnce(&mut dyn Read) -> Result<T, CliError> + Send + 'static,
 ) -> Result<T, CliError> {
     let (sender, received) = mpsc::channel(PIECES_AHEAD);
-    let mut content = Verified { received, piece: Bytes::new(), hash: Sha256::new(), expected };
+    let mut content = Verified { received, piece: Bytes::new(), verifier, source };
     let mut pieces = client.artifact_from(source, 0).await?;
     let consumer = tokio::task::spawn_blocking(move || consume(&mut content));
     let forward = async move {
@@ -534,8 +554,8 @@ async fn with_first_piece(mut pieces: Pieces) -> Result<Pieces, CliError> {
 struct Verified {
     received: mpsc::Receiver<Bytes>,
     piece: Bytes,
-    hash: Sha256,
-    expected: ContentDigest,
+    verifier: Verifier,
+    source: ContentDigest,
 }
 
 impl Read for Verified {
@@ -543,12 +563,12 @@ impl Read for Verified {
         while self.piece.is_empty() {
             match self.received.blocking_recv() {
                 Some(piece) => {
-                    self.hash.update(&piece);
+                    self.verifier.update(&piece);
                     self.piece = piece;
                 }
-                None if ContentDigest(self.hash.clone().finalize().into()) == self.expected => return Ok(0),
+                None if self.verifier.finish() => return Ok(0),
                 None => {
-                    return Err(io::Error::other(format!("the downloaded content does not match {}", self.expected)));
+                    return Err(io::Error::other(format!("the downloaded content does not match {}", self.source)));
                 }
             }
         }

@@ -2,15 +2,15 @@
 
 use super::download::resume;
 use super::reuse::LocalFiles;
+use super::verifier::Verifier;
 use crate::client::Client;
 use crate::exit::CliError;
-use adapter_files::chunks::{CHUNKED_BYTES_MIN, ChunkList};
+use adapter_files::chunks::{CHUNKED_BYTES_MIN, Chunk};
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use futures::StreamExt as _;
 use indicatif::ProgressBar;
-use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -57,8 +57,10 @@ pub(super) struct Download<'a> {
     pub name: &'a str,
     /// What it is requested as.
     pub source: ContentDigest,
-    /// Its SHA-256.
+    /// Its SHA-256, unless there are `chunks`.
     pub digest: ContentDigest,
+    /// If there are any, they are verified in place of the SHA-256.
+    pub chunks: &'a [Chunk],
     pub size_bytes: u64,
     pub is_executable: bool,
     pub is_archive: bool,
@@ -79,12 +81,12 @@ pub(super) async fn download(
     let path = folder.join(FOLDER).join(format!("download-{}", digest.hex()));
     let Some(mut file) = open(&path, item.is_executable) else { return Ok(None) };
     let (counted, failed) = (bar.clone(), || format!("failed to write {}", path.display()));
+    let mut verifier = Verifier::new(digest, item.chunks);
     let kept = tokio::task::spawn_blocking(move || {
-        let mut hash = Sha256::new();
-        let length = io::copy(&mut io::BufReader::with_capacity(1 << 20, counted.wrap_read(&mut file)), &mut hash)?;
-        Ok::<_, io::Error>((file, hash, length))
+        let length = io::copy(&mut io::BufReader::with_capacity(1 << 20, counted.wrap_read(&mut file)), &mut verifier)?;
+        Ok::<_, io::Error>((file, verifier, length))
     });
-    let (mut file, mut hash, offset) = kept.await.map_err(anyhow::Error::new)?.with_context(failed)?;
+    let (mut file, mut verifier, offset) = kept.await.map_err(anyhow::Error::new)?.with_context(failed)?;
     bar.reset_eta();
     let free_bytes = crate::system::free_bytes(&path);
     // An archive is unpacked before it is deleted.
@@ -96,23 +98,26 @@ pub(super) async fn download(
     let (sender, mut received) = mpsc::channel::<Bytes>(PIECES_AHEAD);
     let writer = tokio::task::spawn_blocking(move || {
         while let Some(piece) = received.blocking_recv() {
-            hash.update(&piece);
+            verifier.update(&piece);
             file.write_all(&piece)?;
         }
-        Ok::<_, io::Error>((file, hash))
+        Ok::<_, io::Error>((file, verifier))
     });
-    let list = if local.has_chunks() { client.chunk_list(item.source).await } else { None };
-    let list = list.and_then(|bytes| ChunkList::parse(bytes, size_bytes).ok()).unwrap_or_default();
+    let list = match item.chunks {
+        // Without a list, everything is downloaded.
+        [] if local.has_chunks() => client.chunk_list(item.source).await.unwrap_or_default(),
+        chunks => chunks.to_vec(),
+    };
     let forward = Forward { client, digest: item.source, size_bytes, offset, sender, bar }.all(list, local);
     let (forwarded, written) = tokio::join!(forward, writer);
-    let (file, hash) = written.map_err(anyhow::Error::new)?.with_context(failed)?;
+    let (file, mut verifier) = written.map_err(anyhow::Error::new)?.with_context(failed)?;
     let reused_bytes = forwarded?;
     if cfg!(windows) {
         // There, the lock would also keep the merge from reading the file. Wine unlocks it, yet reports an error.
         let _ = file.unlock();
     }
     let downloaded = Downloaded { path, file, reused_bytes };
-    if ContentDigest(hash.finalize().into()) != digest {
+    if !verifier.finish() {
         return Err(anyhow!("the download of {:?} does not match {digest}; repeat the command", item.name).into());
     }
     Ok(Some(downloaded))
@@ -130,10 +135,12 @@ struct Forward<'a> {
 
 impl Forward<'_> {
     /// Returns the bytes that were taken from `local`. Ends early if the writer has failed.
-    async fn all(mut self, list: ChunkList, local: &Arc<LocalFiles>) -> Result<u64, CliError> {
+    async fn all(mut self, list: Vec<Chunk>, local: &Arc<LocalFiles>) -> Result<u64, CliError> {
         let (mut end, mut reused_bytes) = (0, 0);
-        for index in 0..list.len() {
-            let Some(chunk) = list.get(index).filter(|_| !self.sender.is_closed()) else { break };
+        for chunk in list {
+            if self.sender.is_closed() {
+                break;
+            }
             let start = end;
             end += chunk.size_bytes;
             if start < self.offset || !local.has_chunk(&chunk) {

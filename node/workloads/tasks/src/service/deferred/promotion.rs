@@ -7,10 +7,13 @@ use crate::service::datasets::ResultFolder;
 use crate::service::{TaskError, TaskService};
 use adapter_files::folder::{ArchivePart, FilePart, Manifest};
 use cpi::ids::{ContentDigest, TaskId};
+use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
 use cpi::task::job::{DATASET_SCHEME, DatasetRef, TaskInput};
 use node_api::access::Owner;
 use node_api::places::Restrictions;
+use node_artifacts::names::DOWNLOAD_WAIT;
+use node_artifacts::reads;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// Held by a request that may undo its promotions, so that it deletes no dataset which another has just begun to use.
@@ -47,6 +50,14 @@ impl TaskService {
                 output.rsplit('/').next().unwrap_or_default().clone_into(path);
             }
             _ => {}
+        }
+
+        // A dataset lists its archives by their SHA-256.
+        for part in parts.iter_mut().filter(|part| self.parts.store.is_named_by_manifest(&part.digest)) {
+            let archive = self.parts.store.archive_within(part.digest, DOWNLOAD_WAIT).await;
+            let archive = archive.map_err(|error| TaskError::Refused(reads::reason(&error)))?;
+            let busy = || TaskError::Refused(Reason::new(ReasonCode::Busy, "preparing the output's archive"));
+            part.digest = archive.ok_or_else(busy)?.digest;
         }
 
         let (digest, size_bytes) = match manifest_of(&parts) {
