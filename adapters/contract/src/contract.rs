@@ -335,6 +335,12 @@ pub trait Adapter: Send + Sync + 'static {
     /// Returns a run's status, or `None` if no run has this key.
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError>;
 
+    /// Whether a person prepares each run on a work order. Such a backend refuses or ends a run with `PolicyRefused` only
+    /// if its order was not fulfilled.
+    fn uses_work_orders(&self) -> bool {
+        false
+    }
+
     /// What the coordinator of a run that has ended or was refused found to be the cause. `None` without a coordinator.
     fn verdict(&self, key: RunKey) -> Option<consensus_gang::Verdict> {
         let _ = key;

@@ -1,6 +1,6 @@
 //! Tasks that a platform does not start: they move, use no attempt, and are not retried at a high rate or for ever.
 
-use consensus_core::negotiation::{Attempt, Input, RunNotice, start_failure};
+use consensus_core::negotiation::{Attempt, Cause, Input, RunNotice, start_failure};
 use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
 use netsim::World;
@@ -31,7 +31,13 @@ fn run(world: &mut World, id: TaskId, broken: &[usize], code: ReasonCode) -> Vec
             for attempt in ordered.map(|(attempt, _)| *attempt).collect::<Vec<_>>() {
                 if failed.insert(attempt) {
                     times.push(world.now_ms);
-                    world.feed(node, Input::Run(attempt, RunNotice::Failed(start_failure("p", code.into()))));
+                    world.feed(
+                        node,
+                        Input::Run(
+                            attempt,
+                            RunNotice::not_started(start_failure("p", code.into()), Cause::StartFailure),
+                        ),
+                    );
                 }
             }
         }

@@ -1,5 +1,6 @@
 //! Why a run ended, an ask was declined or a task was cancelled.
 
+use super::outcome::RunOutcome;
 use cpi::ids::MemberId;
 use cpi::reason::Reason;
 use serde::{Deserialize, Serialize};
@@ -45,13 +46,9 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The cause of a run's end: this one if the provider has recorded it, or else the one that the executor's `reason` marks.
-    pub(super) fn or_marked_by(self, reason: Option<&Reason>) -> Self {
-        match reason {
-            None => Self::Other,
-            Some(reason) if self == Self::Other => super::wording::cause_of(reason),
-            Some(_) => self,
-        }
+    /// This recorded cause, if the run has ended with `outcome` and failed. A run may succeed while it is being evicted.
+    pub(super) fn unless_succeeded(self, outcome: &RunOutcome) -> Self {
+        if outcome.reason.is_some() { self } else { Self::Other }
     }
 
     /// Whether a pool's platform refuses the task for a reason that waiting does not change.

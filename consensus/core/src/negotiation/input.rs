@@ -1,6 +1,7 @@
 //! Inputs of the negotiation state machine.
 
 use super::action::PersistId;
+use super::cause::Cause;
 use super::credit::{CreditPolicy, CreditScores};
 use super::digest::Digest;
 use super::external::Scores;
@@ -92,6 +93,9 @@ pub enum RunNotice {
     Staged,
     /// Staging or starting failed, before the program ran.
     Failed(Reason),
+    /// The pool did not start the command, for a [`Cause::StartFailure`] or a [`Cause::OrderFailure`]. The origin places
+    /// the task again without using an attempt.
+    NotStarted(Box<RunOutcome>, Cause),
     /// The program runs.
     Started,
     /// The run is frozen because its lease expired.
@@ -102,6 +106,15 @@ pub enum RunNotice {
     Lost(Reason),
     /// What the run is doing besides its command, such as pulling an image.
     Activity(String),
+    /// The run is pending on its platform (`Queued`), or the platform is down (`AdapterDown`).
+    Waiting(Reason),
+}
+
+impl RunNotice {
+    /// A [`Self::NotStarted`] without logs.
+    pub fn not_started(reason: Reason, cause: Cause) -> Self {
+        Self::NotStarted(Box::new(RunOutcome { reason: Some(reason), ..RunOutcome::default() }), cause)
+    }
 }
 
 /// An event for the state machine to handle.

@@ -155,14 +155,10 @@ pub use record::{LeasePhase, LeaseRecord, Record, Restored, RestoredTask, RunGra
 pub use region::Region;
 pub use shape::{BestPlace, SHAPES_MAX, Shape, ShapeDigest};
 pub use spot::{SpotHistory, SpotTerms, SpotTermsError};
-pub use start_failure::start_failure;
+pub use start_failure::{is_platform_refusal, start_failure};
 pub use stay::{CARBON_G_PER_KWH, CHIP_W, CORE_W, Site, Stay};
 pub use target::Target;
 pub use task_price::{ListPrice, TaskPrice};
-pub use wording::{
-    PENDING_ON_PLATFORM, PLATFORM_DOWN, is_order_failure, is_order_wait, is_over_limit, is_start_failure,
-    waiting_reason,
-};
 pub use work_order::{ORDER_BARRED_MS, duration_in_words, order_failure};
 
 #[cfg(test)]

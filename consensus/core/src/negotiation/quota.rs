@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(quota.exceeded(&run(8_000), &run(0)), None);
         let cores = quota.describe("partner a", Limit::Cores, &run(0), &run(0));
         let cores = cpi::reason::Reason::new(cpi::reason::ReasonCode::QuotaExceeded, cores);
-        assert_eq!(crate::negotiation::wording::cause_of(&cores), crate::negotiation::Cause::CoreQuota);
+        assert_eq!(crate::negotiation::Cause::marked_by(&cores), crate::negotiation::Cause::CoreQuota);
         assert_eq!(
             quota.describe("project vision", Limit::Chips, &run(1_000), &run(2_000)),
             "the quota of project vision on chips is 1.5, with 1 in use; the task needs 2"

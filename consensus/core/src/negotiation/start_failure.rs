@@ -4,11 +4,10 @@ use crate::negotiation::wording::{LIMIT_OF_POOL, NOT_STARTED_IN, RUNS_LIMITED_TO
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::DurationText;
 
-/// Marks the reason of a run whose command never started in `pool`. The origin then places the task again without
-/// using an attempt. A reason that is not the platform's is returned unchanged.
-pub fn start_failure(pool: &str, reason: Reason) -> Reason {
-    let is_platforms = matches!(
-        reason.code,
+/// Whether a run that ends with `code` before its command starts has failed because of its pool's platform.
+pub fn is_platform_refusal(code: ReasonCode) -> bool {
+    matches!(
+        code,
         ReasonCode::NoCapacityNow
             | ReasonCode::Fragmented
             | ReasonCode::QuotaExceeded
@@ -18,10 +17,11 @@ pub fn start_failure(pool: &str, reason: Reason) -> Reason {
             | ReasonCode::BackendUnsupported
             | ReasonCode::ChipUnavailable
             | ReasonCode::NotPermitted
-    );
-    if !is_platforms {
-        return reason;
-    }
+    )
+}
+
+/// The reason of a run whose command the platform of `pool` did not start.
+pub fn start_failure(pool: &str, reason: Reason) -> Reason {
     let why = if reason.detail.is_empty() { reason.code.sentence() } else { &reason.detail };
     Reason::new(reason.code, format!("{NOT_STARTED_IN}{pool}: {why}"))
 }

@@ -200,12 +200,12 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Message, CodecError> {
         }
         Statement::Decline(old) => {
             let OldDecline { task, fence, origin, reason, retry_after_ms, status, counter } = old;
-            let cause = cause.or_marked_by(Some(&reason));
+            let cause = cause_of(cause, &reason);
             Message::Decline(Box::new(Decline { task, fence, origin, reason, retry_after_ms, status, counter, cause }))
         }
         Statement::Ended(old) => {
             let OldEnded { task, fence, origin, outcome } = old;
-            let cause = cause.or_marked_by(outcome.reason.as_ref());
+            let cause = outcome.reason.as_ref().map_or(Cause::Other, |reason| cause_of(cause, reason));
             Message::Ended(Box::new(Ended {
                 task,
                 fence,
@@ -223,6 +223,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Message, CodecError> {
         | Statement::Cancel(never)
         | Statement::Progress(never) => match never {},
     })
+}
+
+/// The signed cause or, if the statement has none, the one that its reason's wording marks.
+fn cause_of(signed: Cause, reason: &Reason) -> Cause {
+    if signed == Cause::Other { Cause::marked_by(reason) } else { signed }
 }
 
 #[cfg(test)]

@@ -97,7 +97,7 @@ impl RunObserver for Tracer {
             RunNotice::Failed(reason) | RunNotice::Lost(reason) => {
                 run.advance(attempt, Step::Ended).map(|span| span.failed_for(Some(reason)))
             }
-            RunNotice::Ended(outcome) => {
+            RunNotice::Ended(outcome) | RunNotice::NotStarted(outcome, _) => {
                 if run.step == Step::Run {
                     // After a restart, the run's start time is known only from its outcome.
                     run.since_ms = run.since_ms.min(now_ms().saturating_sub(outcome.wall_ms));
@@ -108,7 +108,7 @@ impl RunObserver for Tracer {
                     span.failed_for(outcome.reason.as_ref())
                 })
             }
-            RunNotice::Frozen | RunNotice::Activity(_) => None,
+            RunNotice::Frozen | RunNotice::Activity(_) | RunNotice::Waiting(_) => None,
         };
         if let Some(span) = span {
             self.emit(span);

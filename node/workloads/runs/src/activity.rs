@@ -5,8 +5,6 @@ use crate::channel::{RunReport, RunReportState};
 use crate::executor::RunExecutor;
 use crate::job::{Done, Phase};
 use adapter_contract::contract::{Adapter, RunKey};
-use consensus_core::negotiation::start_failure;
-use consensus_core::negotiation::{PENDING_ON_PLATFORM, PLATFORM_DOWN};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::DurationText;
 use node_telemetry::spawn::spawn_task;
@@ -55,12 +53,17 @@ impl Observation {
         }
     }
 
-    fn report(&self) -> Option<String> {
+    fn report(&self) -> Option<RunReportState> {
+        let waiting = |code, what: &str, reason: &Reason| {
+            RunReportState::Waiting(Reason::new(code, format!("{what}: {}", words(reason))))
+        };
         match self {
-            Self::Busy(text) => text.clone(),
-            Self::Pending(reason) => reason.as_ref().map(|reason| format!("{PENDING_ON_PLATFORM}{}", words(reason))),
-            Self::Overdue(..) => None,
-            Self::Unknown(reason) => Some(format!("{PLATFORM_DOWN}{}", words(reason))),
+            Self::Busy(text) => text.clone().map(RunReportState::Activity),
+            Self::Pending(Some(reason)) => Some(waiting(ReasonCode::Queued, "pending on the platform", reason)),
+            Self::Pending(None) | Self::Overdue(..) => None,
+            Self::Unknown(reason) => {
+                Some(waiting(ReasonCode::AdapterDown, "waiting for the platform to respond", reason))
+            }
         }
     }
 }
@@ -75,7 +78,7 @@ fn words(reason: &Reason) -> String {
 #[derive(Default)]
 pub(super) struct Activity {
     /// The latest report, and when it was sent.
-    reported: Option<(String, Instant)>,
+    reported: Option<(RunReportState, Instant)>,
     pause: Duration,
     next_at: Option<Instant>,
     is_polling: bool,
@@ -91,8 +94,8 @@ impl Activity {
         self.pending_for += before.filter(|_| is_pending).map_or(Duration::ZERO, |before| now - before);
     }
 
-    fn is_new(&self, now: Instant, text: &str) -> bool {
-        self.reported.as_ref().is_none_or(|(reported, at)| reported != text || now - *at >= REPEAT_INTERVAL)
+    fn is_new(&self, now: Instant, state: &RunReportState) -> bool {
+        self.reported.as_ref().is_none_or(|(reported, at)| reported != state || now - *at >= REPEAT_INTERVAL)
     }
 }
 
@@ -146,12 +149,12 @@ impl RunExecutor {
         {
             return self.give_up(key, *limit, reason.as_ref());
         }
-        match observation.report().filter(|text| activity.is_new(now, text)) {
-            Some(text) => {
+        match observation.report().filter(|state| activity.is_new(now, state)) {
+            Some(state) => {
                 activity.pause = (activity.pause + ACTIVITY_POLL_INTERVAL).min(PAUSE_MAX);
                 activity.next_at = Some(now + activity.pause);
-                activity.reported = Some((text.clone(), now));
-                self.waiting.push_back(RunReport { key, state: RunReportState::Activity(text) });
+                activity.reported = Some((state.clone(), now));
+                self.waiting.push_back(RunReport { key, state });
             }
             None if job.phase == Phase::Running => activity.next_at = Some(now + running_interval),
             None => {
@@ -171,9 +174,9 @@ impl RunExecutor {
         let limit = DurationText { ms: limit.as_millis() as u64 };
         let why = reason.map_or_else(|| "the platform gives no reason".to_owned(), words);
         tracing::info!(task_id = %key.task, fence = %key.fence, pool = job.lease.pool, why, "giving up a pending run");
-        let failure = start_failure(&job.lease.pool, Reason::new(code, format!("still pending after {limit}: {why}")));
+        let failure = Reason::new(code, format!("still pending after {limit}: {why}"));
         self.cancel_run(key);
-        self.fail(key, failure);
+        self.fail_unstarted(key, failure);
     }
 }
 

@@ -6,7 +6,7 @@ use crate::finish::Finisher;
 use crate::job::{Done, Phase, keep_named, never_ran, outcome_of};
 use crate::judging::Judging;
 use adapter_contract::contract::{RunEnd, RunKey, Usage};
-use consensus_core::negotiation::{is_start_failure, start_failure};
+use consensus_core::negotiation::Cause;
 use cpi::reason::{Reason, ReasonCode};
 use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
@@ -64,12 +64,19 @@ impl RunExecutor {
         job.freezes.thaw(key, &self.backends);
         let judging = Judging::of(job, &self.backends);
         let started = job.phase == Phase::Starting && end.exit_code.is_some();
-        if job.phase == Phase::Starting && end.exit_code.is_none() && end.signal.is_none() {
-            end.reason = end.reason.map(|reason| start_failure(&job.lease.pool, reason));
-            if end.reason.as_ref().is_some_and(is_start_failure) {
-                // A platform may count the time in its queue.
-                end.usage = Usage::default();
-            }
+        let mut cause = Cause::Other;
+        if job.phase == Phase::Starting
+            && end.exit_code.is_none()
+            && end.signal.is_none()
+            && let Some(reason) = end.reason.take()
+        {
+            let (reason, found) = job.failure_before_start(reason);
+            end.reason = Some(reason);
+            cause = found;
+        }
+        if cause == Cause::StartFailure {
+            // A platform may count the time in its queue.
+            end.usage = Usage::default();
         }
         job.phase = Phase::Ending;
         let saver = job.saver.take();
@@ -104,7 +111,10 @@ impl RunExecutor {
             self.report(key, RunReportState::Started);
         }
         spawn_task(async move {
-            end.reason = judging.conclude(end.reason.take()).await;
+            let failure = end.reason.take();
+            end.reason = judging.conclude(failure.clone()).await;
+            // A check of the machines may have found another fault.
+            let is_unstarted = cause != Cause::Other && end.reason == failure;
             if let Some(pinning) = pinning {
                 pinning.finish().await;
             }
@@ -112,14 +122,25 @@ impl RunExecutor {
             if let Some(saver) = saver {
                 saver.finish().await;
             }
-            let outcome = finisher.finish(end).await;
-            let _ = done.send(Done::Finished(key, Box::new(outcome)));
+            let outcome = Box::new(finisher.finish(end).await);
+            let state =
+                if is_unstarted { RunReportState::NotStarted(outcome, cause) } else { RunReportState::Ended(outcome) };
+            let _ = done.send(Done::Finished(key, state));
         });
     }
 
     /// Reports that the run failed before its program started.
     pub(super) fn fail(&mut self, key: RunKey, reason: Reason) {
         self.over(key, RunReportState::Failed(reason));
+    }
+
+    /// Like [`Self::fail`], for a submitted run whose command has certainly not started.
+    pub(super) fn fail_unstarted(&mut self, key: RunKey, reason: Reason) {
+        let Some(job) = self.jobs.get(&key) else { return };
+        match job.failure_before_start(reason) {
+            (reason, Cause::Other) => self.fail(key, reason),
+            (reason, cause) => self.over(key, RunReportState::not_started(reason, cause)),
+        }
     }
 
     pub(super) fn lose(&mut self, key: RunKey, why: &str) {

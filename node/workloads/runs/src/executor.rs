@@ -246,7 +246,7 @@ impl RunExecutor {
             Done::Activity(key, observation) => self.note_activity(key, observation),
             Done::Written(key, written) => self.note_written(key, written),
             Done::NoSpace(key, text) => self.report(key, RunReportState::Activity(text)),
-            Done::Finished(key, outcome) => self.over(key, RunReportState::Ended(outcome)),
+            Done::Finished(key, state) => self.over(key, state),
         }
     }
 

@@ -8,7 +8,7 @@ use adapter_files::limits::SAVING_GRACE_MS;
 use adapter_files::outputs::is_result_of;
 use adapter_files::outputs::report::{LEFT_BEHIND_OUTPUT, REPORT_OUTPUT};
 use consensus_core::admission::RunKind;
-use consensus_core::negotiation::RunOutcome;
+use consensus_core::negotiation::{Cause, RunOutcome, is_platform_refusal, start_failure};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{JobFeatures, TaskDocument};
 use std::collections::BTreeSet;
@@ -76,6 +76,16 @@ pub(super) struct Job {
 }
 
 impl Job {
+    /// Classifies the failure of a submitted run whose command has certainly not started. The cause is `Other` unless the
+    /// pool is at fault.
+    pub fn failure_before_start(&self, reason: Reason) -> (Reason, Cause) {
+        match reason.code {
+            ReasonCode::PolicyRefused if self.adapter.uses_work_orders() => (reason, Cause::OrderFailure),
+            code if is_platform_refusal(code) => (start_failure(&self.lease.pool, reason), Cause::StartFailure),
+            _ => (reason, Cause::Other),
+        }
+    }
+
     pub fn new(
         lease: RunLease,
         spec: TaskDocument,
@@ -153,7 +163,7 @@ pub(super) enum Done {
     /// The results wait for space in the store.
     NoSpace(RunKey, String),
     /// Outputs and logs were stored.
-    Finished(RunKey, Box<RunOutcome>),
+    Finished(RunKey, RunReportState),
 }
 
 /// An outcome with only a reason.

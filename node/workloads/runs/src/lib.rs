@@ -47,7 +47,6 @@ mod submission;
 mod table;
 pub mod usage;
 
-pub use consensus_core::negotiation::waiting_reason;
 pub use delivery::{StoredCheckpoint, store_checkpoint};
 pub use executor::{ExecutorParts, ExecutorSettings, PendingLimit, RunExecutor};
 pub use images::ImagePins;

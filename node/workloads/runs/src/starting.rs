@@ -11,7 +11,6 @@ use crate::store_wait::Waiter;
 use crate::submission::{Submission, with_retries};
 use crate::table::RunSnapshot;
 use adapter_contract::contract::{AdapterError, RunKey};
-use consensus_core::negotiation::start_failure;
 use cpi::reason::{Reason, ReasonCode};
 use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
@@ -147,8 +146,7 @@ impl RunExecutor {
             // Turn away a runner that connects before the run is released, and stop the ranks that were submitted.
             self.cancel_run(key);
         }
-        let reason = if may_have_run { error.reason } else { start_failure(&job.lease.pool, error.reason) };
-        self.fail(key, reason);
+        if may_have_run { self.fail(key, error.reason) } else { self.fail_unstarted(key, error.reason) }
     }
 
     pub(super) fn reattach(&mut self, lease: RunLease) {

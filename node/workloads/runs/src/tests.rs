@@ -109,7 +109,7 @@ impl Region {
         loop {
             let report = tokio::time::timeout(Duration::from_secs(120), self.reports.recv()).await;
             match report.expect("a report in time").unwrap().state {
-                RunReportState::Activity(text) if waiting_reason(&text).is_some() => {}
+                RunReportState::Waiting(_) => {}
                 state => return state,
             }
         }
@@ -118,7 +118,7 @@ impl Region {
     async fn ended(&mut self) -> RunOutcome {
         loop {
             match self.next().await {
-                RunReportState::Ended(outcome) => return *outcome,
+                RunReportState::Ended(outcome) | RunReportState::NotStarted(outcome, _) => return *outcome,
                 RunReportState::Staged
                 | RunReportState::Started
                 | RunReportState::Frozen

@@ -55,6 +55,12 @@ pub(super) struct LeasedTask {
     pub profile: RunProfile,
 }
 
+/// The message that reports what a run is doing or waiting for.
+fn activity(attempt: Attempt, text: &str, platform_wait: Option<ReasonCode>) -> Message {
+    let text = text.chars().take(DETAIL_CHARS_MAX).collect();
+    Message::Progress(attempt, Progress::Activity { text, platform_wait, is_preempted: false })
+}
+
 impl Provider {
     #[allow(clippy::too_many_arguments, reason = "the facts of one lease")]
     pub(super) fn commit(
@@ -257,13 +263,14 @@ impl Provider {
                 }
                 out.send(origin, Message::Progress(attempt, Progress::Frozen { is_local: is_valid }));
             }
-            RunNotice::Activity(text) => {
-                let platform_wait = crate::negotiation::waiting_reason(&text).map(|why| why.code);
-                let text = text.chars().take(DETAIL_CHARS_MAX).collect();
-                out.send(
-                    origin,
-                    Message::Progress(attempt, Progress::Activity { text, platform_wait, is_preempted: false }),
-                );
+            RunNotice::Activity(text) => out.send(origin, activity(attempt, &text, None)),
+            RunNotice::Waiting(reason) => out.send(origin, activity(attempt, &reason.detail, Some(reason.code))),
+            RunNotice::NotStarted(outcome, cause) => {
+                // An eviction takes precedence.
+                if lease.record.facts.cause == Cause::Other {
+                    lease.facts_mut().cause = cause;
+                }
+                self.end(now, attempt, *outcome, out);
             }
             RunNotice::Ended(outcome) => self.end(now, attempt, *outcome, out),
             RunNotice::Failed(reason) | RunNotice::Lost(reason) => {
@@ -304,7 +311,7 @@ impl Provider {
     pub(super) fn say_ended(&self, attempt: Attempt, out: &mut Outbox) {
         let Some(lease) = self.leases.get(&attempt) else { return };
         let Some(outcome) = lease.record.outcome.clone() else { return };
-        let cause = lease.record.facts.cause.or_marked_by(outcome.reason.as_ref());
+        let cause = lease.record.facts.cause.unless_succeeded(&outcome);
         let kept_servers =
             self.kept_for(attempt.task).filter(|(kept, _)| kept.run == attempt).map(|(kept, _)| kept.clone());
         let ended = Ended {
@@ -374,7 +381,7 @@ impl Provider {
         if let Some(eviction) = eviction_of(&lease.record).filter(|_| !outcome.is_success()) {
             outcome.reason = Some(eviction.clone());
         }
-        let cause = lease.record.facts.cause.or_marked_by(outcome.reason.as_ref());
+        let cause = lease.record.facts.cause.unless_succeeded(&outcome);
         if cause != Cause::Other {
             lease.facts_mut().cause = cause;
         }

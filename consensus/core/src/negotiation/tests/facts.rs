@@ -30,18 +30,29 @@ fn restart_origin(net: &mut Net) {
 
 #[test]
 fn the_cause_of_an_end_does_not_depend_on_its_wording() {
-    for failure in
-        [None, Some(order_failure("1 was rejected")), Some(start_failure("p", ReasonCode::NotPermitted.into()))]
-    {
+    let rejected = RunNotice::not_started(ReasonCode::PolicyRefused.into(), Cause::OrderFailure);
+    let refused = RunNotice::not_started(ReasonCode::NotPermitted.into(), Cause::StartFailure);
+    for failure in [None, Some(rejected), Some(refused)] {
         let mut net = cheap_and_expensive(NegotiationConfig::default());
         // Keeps the simulated run from starting.
         net.nodes[1].ready_in_ms = Some(0);
         assert_eq!(submit(&mut net, 1, 1), Some(1));
         let evict = Input::Evict { task: task_id(1), why: String::new() };
-        net.feed(1, failure.clone().map_or(evict, |why| Input::Run(run_at(&net, 1), RunNotice::Failed(why))));
+        net.feed(1, failure.clone().map_or(evict, |notice| Input::Run(run_at(&net, 1), notice)));
         settle_reworded(&mut net);
         assert_eq!(placed_again(&mut net), Some(2), "{failure:?}");
     }
+}
+
+#[test]
+fn a_failure_that_is_only_worded_like_an_unfulfilled_order_ends_the_task() {
+    let mut net = cheap_and_expensive(NegotiationConfig::default());
+    // Keeps the simulated run from starting.
+    net.nodes[1].ready_in_ms = Some(0);
+    assert_eq!(submit(&mut net, 1, 1), Some(1));
+    net.feed(1, Input::Run(run_at(&net, 1), RunNotice::Failed(order_failure("1 was rejected"))));
+    settle_reworded(&mut net);
+    assert_eq!(net.end(0, task_id(1)), Some(Some(ReasonCode::PolicyRefused)));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::net::Net;
 use super::{pool, submission, task, task_id};
-use crate::negotiation::{Attempt, Input, NegotiationConfig, RunNotice, order_failure};
+use crate::negotiation::{Attempt, Cause, Input, NegotiationConfig, RunNotice, order_failure};
 use cpi::reason::ReasonCode;
 use cpi::task::{Objective, TaskSpec};
 
@@ -167,7 +167,10 @@ fn an_unfulfilled_order_uses_no_attempt_and_bars_its_pool_for_a_day() {
     net.make_manual(2, HOUR);
     let reject = |net: &mut Net, index| {
         let run = runs(net, index)[0];
-        net.feed(index, Input::Run(run, RunNotice::Failed(order_failure("1 was rejected: no power"))));
+        net.feed(
+            index,
+            Input::Run(run, RunNotice::not_started(order_failure("1 was rejected: no power"), Cause::OrderFailure)),
+        );
         net.settle();
         pass(net, 60_000);
     };

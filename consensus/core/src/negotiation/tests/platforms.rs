@@ -2,7 +2,7 @@
 
 use super::net::Net;
 use super::{submission, task, task_id};
-use crate::negotiation::{Input, NegotiationConfig, PlatformLimits, Restrictions, RunNotice, start_failure};
+use crate::negotiation::{Cause, Input, NegotiationConfig, PlatformLimits, Restrictions, RunNotice, start_failure};
 use cpi::reason::ReasonCode;
 use cpi::task::TaskSpec;
 
@@ -111,7 +111,13 @@ fn a_task_that_did_not_start_goes_to_the_regions_other_pool() {
     spec.retry.max_attempts = 1;
     let (_, first) = submit(&mut net, &spec).unwrap();
     let run = *net.nodes[1].runs.keys().next().unwrap();
-    net.feed(1, Input::Run(run, RunNotice::Failed(start_failure(&first, ReasonCode::NoCapacityNow.into()))));
+    net.feed(
+        1,
+        Input::Run(
+            run,
+            RunNotice::not_started(start_failure(&first, ReasonCode::NoCapacityNow.into()), Cause::StartFailure),
+        ),
+    );
     let (_, second) = placed_after(&mut net, 3).expect("it is placed again");
     assert_ne!(first, second);
 }

@@ -3,7 +3,7 @@
 use super::net::Net;
 use super::{pool, submission, task_id};
 use crate::negotiation::{
-    BookedPeriod, Booking, BookingOrder, Input, NegotiationConfig, Quota, Restrictions, RunNotice, start_failure,
+    BookedPeriod, Booking, BookingOrder, Cause, Input, NegotiationConfig, Quota, Restrictions, RunNotice, start_failure,
 };
 use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
@@ -134,7 +134,11 @@ fn a_platforms_refusal_shrinks_the_defaults_without_using_an_attempt() {
         net.gossip();
         submit(&mut net, 1, with(gpus(1000), "retry.max_attempts", json!(1))).unwrap();
         let run = *net.nodes[1].runs.keys().next().unwrap();
-        net.feed(1, Input::Run(run, RunNotice::Failed(start_failure("p", code.into()))));
+        let notice = match code {
+            ReasonCode::ShapeTooLarge => RunNotice::Failed(code.into()),
+            _ => RunNotice::not_started(start_failure("p", code.into()), Cause::StartFailure),
+        };
+        net.feed(1, Input::Run(run, notice));
         pass(&mut net, 3);
         assert_eq!(size(&net, 1), Some([4, 32_768, 12]), "{code}");
     }

@@ -14,7 +14,7 @@ pub mod table;
 pub mod ticket;
 pub mod usage;
 
-use consensus_core::negotiation::{is_order_failure, is_order_wait, is_over_limit, is_start_failure};
+use consensus_core::negotiation::Cause;
 use cpi::reason::{Fault, Reason};
 pub use document::{DocumentError, DocumentText, DocumentView, Validation};
 pub use explain::{
@@ -57,25 +57,27 @@ impl From<&Reason> for ReasonView {
             Fault::Network => "network",
             Fault::None => "none",
         };
-        // These have no codes of their own, because older releases could not read them.
-        let (sentence, next_step) = if is_order_wait(reason) {
-            ("The pool's staff are preparing a machine.", "No action needed: this wait is free of charge.")
-        } else if is_order_failure(reason) {
-            ("The task's work order was not fulfilled.", "The task goes to another pool as soon as one can take it.")
-        } else if is_over_limit(reason) {
-            (
+        let (sentence, next_step) = match Cause::marked_by(reason) {
+            Cause::OrderWait => {
+                ("The pool's staff are preparing a machine.", "No action needed: this wait is free of charge.")
+            }
+            Cause::OrderFailure => (
+                "The task's work order was not fulfilled.",
+                "The task goes to another pool as soon as one can take it.",
+            ),
+            Cause::PoolLimit => (
                 "The task exceeds a limit of the pool's platform.",
                 "Change the task to fit the limit, or use another pool.",
-            )
-        } else if is_start_failure(reason) && reason.code.is_retryable() {
-            (
+            ),
+            Cause::StartFailure if reason.code.is_retryable() => (
                 "The pool's platform did not start the task.",
                 "No action needed: the task is placed again, free of charge.",
-            )
-        } else if is_start_failure(reason) {
-            ("The pool's platform refused the task.", "Use another pool, or send the details to the region's operator.")
-        } else {
-            (reason.code.sentence(), reason.code.next_step())
+            ),
+            Cause::StartFailure => (
+                "The pool's platform refused the task.",
+                "Use another pool, or send the details to the region's operator.",
+            ),
+            _ => (reason.code.sentence(), reason.code.next_step()),
         };
         Self {
             code: reason.code.code().to_owned(),

@@ -114,6 +114,10 @@ impl Adapter for Manual {
         Capabilities { provisions: true, by_runner: true, volumes: VolumePlace::Server, ..Capabilities::default() }
     }
 
+    fn uses_work_orders(&self) -> bool {
+        true
+    }
+
     async fn health(&self) -> AdapterHealth {
         let ready = self.gateway.is_some();
         AdapterHealth { ready, notes: (!ready).then(|| NO_GATEWAY.to_owned()).into_iter().collect() }

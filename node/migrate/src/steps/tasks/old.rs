@@ -12,12 +12,12 @@ use consensus_core::admission::{
 use consensus_core::custody::{Binding, CancelMark, CustodyRecord, EndMark};
 use consensus_core::negotiation::recovery::TaskCopy;
 use consensus_core::negotiation::{
-    self, Actor, Answer, Attempt, BUDGET_PRINCIPAL, Canceller, ChargingTerms, CreditTerm, EventFacts, EventKind,
+    self, Actor, Answer, Attempt, BUDGET_PRINCIPAL, Canceller, Cause, ChargingTerms, CreditTerm, EventFacts, EventKind,
     External, LeaseFacts, LeasePhase, LeaseRecord, Line, Need, Pin, Refused, RunOutcome, Seats, Target, TaskEvent,
-    TaskFacts, TaskRecord, TaskState, Terms, waiting_reason,
+    TaskFacts, TaskRecord, TaskState, Terms,
 };
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
-use cpi::reason::Reason;
+use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, Quantity};
 use cpi::units::DurationText;
 use serde::{Deserialize, Serialize};
@@ -184,6 +184,15 @@ pub struct Event {
 }
 
 impl Event {
+    /// The wait on a platform that the detail describes, if any.
+    fn worded_platform_wait(&self) -> Option<ReasonCode> {
+        let prefixes = [
+            ("pending on the platform: ", ReasonCode::Queued),
+            ("waiting for the platform to respond: ", ReasonCode::AdapterDown),
+        ];
+        prefixes.into_iter().find(|(prefix, _)| self.detail.starts_with(prefix)).map(|(_, code)| code)
+    }
+
     pub fn convert(self, tags: &Tags) -> Result<TaskEvent, UnconvertibleTag> {
         tags.expect_only(tags::OF_EVENT)?;
 
@@ -191,7 +200,7 @@ impl Event {
         let platform_wait = tags.get(tags::PLATFORM_WAIT)?;
         let facts = EventFacts {
             promised_start_ms: promised_start_ms.unwrap_or_else(|| self.worded_promise_ms()),
-            platform_wait: platform_wait.unwrap_or_else(|| waiting_reason(&self.detail).map(|why| why.code)),
+            platform_wait: platform_wait.unwrap_or_else(|| self.worded_platform_wait()),
             is_preempted: tags.get_or_default(tags::PREEMPTED)?,
             is_about_stall: tags.get::<Option<(Fence, String)>>(tags::STALLED_RUN)?.is_some(),
         };
@@ -246,6 +255,11 @@ impl Lease {
 
         let charging: Option<ChargingTerms> = tags.get(tags::CHARGING)?;
         let charges_checkpoints = tags.get_or_default(tags::CHECKPOINT_EGRESS)?;
+        let reason = self.outcome.as_ref().and_then(|outcome| outcome.reason.as_ref());
+        let cause = match tags.get_or_default(tags::CAUSE)? {
+            Cause::Other => reason.map(Cause::marked_by).unwrap_or_default(),
+            cause => cause,
+        };
         let facts = LeaseFacts {
             profile: tags.get(tags::RUN_PROFILE)?.unwrap_or_else(|| RunProfile::inferred(&self.document)),
             charging: charging.map(|terms| terms.with_checkpoint_egress(charges_checkpoints)),
@@ -260,7 +274,7 @@ impl Lease {
             frozen_locally: tags.get(tags::FROZEN_LOCALLY)?,
             thawed_at: tags.get(tags::THAWED_AT)?,
             stop_delay: tags.get(tags::STOP_DELAY)?,
-            cause: tags.get_or_default(tags::CAUSE)?,
+            cause,
             bad_host: tags.get(tags::BAD_HOST)?,
         };
 

@@ -21,7 +21,6 @@ use crate::negotiation::need::{ChipNeed, Need, Preferences};
 use crate::negotiation::origin::task::Phase;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::planned::PlanResult;
-use crate::negotiation::wording::cause_of;
 use amounts::{divided, least_useful};
 use consensus_base::time::Now;
 use cpi::ids::TaskId;
@@ -122,9 +121,10 @@ impl PlanResult {
     /// If this plan for `asked` has no offer, and smaller default amounts may get one, the need to plan with next.
     /// `ceiling` is the result of [`Negotiator::with_shares`](crate::negotiation::Negotiator::with_shares).
     pub fn smaller_need(&self, ceiling: &Need, asked: &Need, wishes: &Preferences) -> Option<Need> {
-        let declines = self.refusals.iter().map(|refused| {
-            (&refused.reason, self.causes.get(&refused.member).copied().unwrap_or_else(|| cause_of(&refused.reason)))
-        });
+        let declines = self
+            .refusals
+            .iter()
+            .map(|refused| (&refused.reason, self.causes.get(&refused.member).copied().unwrap_or_default()));
         let mut sizing = Sizing::of(ceiling, &self.document).filter(|_| self.choice.is_none())?;
         let is_reduced = sizing.reduce(asked, wishes, declines);
         let limits = sizing.0.iter().zip(&asked.variants).map(|(range, way)| least(&range.limit, &way.base));
