@@ -78,7 +78,7 @@ enum Command {
     Host(node_cli::host::HostArgs),
     /// Suppliers without a node: apply, upload documents, approve, suspend, set margins, record payouts.
     #[command(subcommand)]
-    Partner(node_cli::billing::sponsor::PartnerVerb),
+    Partner(node_cli::partner::PartnerCommand),
     /// The users of other regions that run work here: list, runs, ban, unban, resolve.
     #[command(subcommand)]
     Guest(node_cli::guest::GuestCommand),
@@ -235,7 +235,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Worker(command) => node_cli::worker::run(command, context),
         Command::Host(arguments) => block_on(node_cli::host::run(arguments, context)),
         Command::Credit(command) => block_on(node_cli::credit::run(command, context)),
-        Command::Partner(command) => block_on(node_cli::billing::sponsor::run(command, context)),
+        Command::Partner(command) => block_on(node_cli::partner::run(command, context)),
         Command::Guest(command) => block_on(node_cli::guest::run(command, context)),
         Command::Order(command) => block_on(node_cli::order::run(command, context)),
         Command::Clock(command) => block_on(node_cli::clock::run(command, context)),

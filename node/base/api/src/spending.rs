@@ -121,8 +121,8 @@ pub struct EstimateView {
 }
 
 impl EstimateView {
-    /// The parameter `up_to`, which holds a submission to this estimate. `None` if there is no price, or if the node
-    /// runs a release that would refuse the parameter.
+    /// The parameter `up_to`, which holds a submission to this estimate. `None` if there is no price, or if the
+    /// estimate is not that of a task or an array.
     pub fn up_to(&self) -> Option<String> {
         let costs = self.task_costs.as_ref().filter(|_| self.priced)?;
         let totals: Vec<String> = costs.iter().map(|cost| format!("{}:{}", cost.currency, cost.total_micro)).collect();

@@ -1,5 +1,6 @@
 //! `partner`: suppliers without a node, their documents, their review and their statements.
 
+use crate::billing::sponsor::{self, SponsorCommand};
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, Output, column, items, print, wide};
@@ -169,6 +170,8 @@ pub enum PartnerCommand {
         #[arg(short, long)]
         yes: bool,
     },
+    #[command(flatten)]
+    Sponsor(SponsorCommand),
 }
 
 /// A partner's details.
@@ -286,6 +289,7 @@ pub async fn run(command: PartnerCommand, context: &Context) -> Result<Exit, Cli
             output.list(&client.list("/v1/partners", list.query(), list.all).await?, COLUMNS, "name")?;
             return Ok(Exit::Ok);
         }
+        PartnerCommand::Sponsor(command) => return sponsor::run(command, context).await,
         PartnerCommand::Statement(arguments) => return statement(arguments, context).await.map(|()| Exit::Ok),
         PartnerCommand::Show { partner } => {
             lists = &[("contacts", CONTACTS), ("documents", DOCUMENTS), ("history", HISTORY)];

@@ -1,6 +1,6 @@
 //! What `causeway` and the client-only program share: the commands of a region's users, parsing, and reporting errors.
 
-use crate::access::{group, invitation, role, token, user};
+use crate::access::{group, project, role, token, user};
 use crate::exit::{CliError, Exit};
 use crate::signin::{contexts, identity, login};
 use crate::{Context, block_on, help, task, terminal};
@@ -65,10 +65,7 @@ pub enum UserVerb {
     #[command(subcommand)]
     Secret(crate::project_secret::SecretCommand),
     /// Folders that keep their files from one task to the next: create, list, get, resize, snapshot, move, delete, quota.
-    #[command(subcommand, name = "volume")]
-    VolumeVerb(crate::volume::VolumeVerb),
-    /// A `volume` command that a program has built.
-    #[command(skip)]
+    #[command(subcommand)]
     Volume(crate::volume::VolumeCommand),
     /// Virtual machines and bare servers in any region: create, list, status, start, stop, resize, delete.
     #[command(subcommand)]
@@ -78,7 +75,7 @@ pub enum UserVerb {
     Quota(crate::quota::QuotaCommand),
     /// Projects, which own tasks and data.
     #[command(subcommand)]
-    Project(invitation::ProjectVerb),
+    Project(project::ProjectCommand),
     /// Users and service accounts of this region.
     #[command(subcommand)]
     User(user::UserCommand),
@@ -102,7 +99,7 @@ pub enum UserVerb {
     Balance(crate::billing::balance::BalanceCommand),
     /// What runs cost, as buyer and provider signed it: list, show, verify, dispute, credit, correct, approve.
     #[command(subcommand)]
-    Receipt(crate::billing::agreement::ReceiptVerb),
+    Receipt(crate::billing::receipt::ReceiptCommand),
     /// Statistics over time: capacity, tasks, usage, cost.
     #[command(subcommand)]
     Report(crate::report::ReportCommand),
@@ -137,11 +134,10 @@ impl UserVerb {
             Self::Data(command) => block_on(crate::data::run(command, context)),
             Self::Booking(command) => block_on(crate::billing::booking::run(command, context)),
             Self::Secret(command) => block_on(crate::project_secret::run(command, context)),
-            Self::VolumeVerb(command) => block_on(command.run(context)),
             Self::Volume(command) => block_on(crate::volume::run(command, context)),
             Self::Machine(command) => block_on(crate::machines::run(command, context)),
             Self::Quota(command) => block_on(crate::quota::run(command, context)),
-            Self::Project(command) => block_on(invitation::run(command, context)),
+            Self::Project(command) => block_on(project::run(command, context)),
             Self::User(command) => block_on(user::run(command, context)),
             Self::Group(command) => block_on(group::run(command, context)),
             Self::Role(command) => block_on(role::run(command, context)),
@@ -149,7 +145,7 @@ impl UserVerb {
             Self::Budget(command) => block_on(crate::billing::budget::run(command, context)),
             Self::Approval(command) => block_on(command.run(context)),
             Self::Balance(command) => block_on(crate::billing::balance::run(command, context)),
-            Self::Receipt(command) => block_on(crate::billing::agreement::run(command, context)),
+            Self::Receipt(command) => block_on(crate::billing::receipt::run(command, context)),
             Self::Report(command) => block_on(crate::report::run(command, context)),
         }
     }

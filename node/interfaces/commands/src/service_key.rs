@@ -33,20 +33,9 @@ pub(crate) const USAGE_COLUMNS: &[Column] = &[
 /// The `service key` subcommands.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
-    /// Creates a key that does not expire. The command line's `create` is [`Self::CreateWith`].
-    #[command(skip)]
-    Create {
-        /// The service's name.
-        service: String,
-        /// The key's name in usage reports.
-        name: String,
-        /// The most requests in a minute.
-        requests_per_minute: Option<u64>,
-        /// The most tokens of prompts and completions in a minute.
-        tokens_per_minute: Option<u64>,
-        /// The most tokens in a UTC day.
-        tokens_per_day: Option<u64>,
-    },
+    /// Creates a key that can call one service and nothing else, and prints it once.
+    #[command(after_help = "Example:\n  causeway service key create qwen web-app --requests-per-minute 600 --ttl 90d")]
+    Create(CreateArgs),
     /// Lists a service's keys.
     List {
         /// The service's name.
@@ -62,10 +51,6 @@ pub enum KeyCommand {
         /// The key's name.
         name: String,
     },
-    /// Creates a key that can call one service and nothing else, and prints it once.
-    #[command(name = "create", display_order = 0)]
-    #[command(after_help = "Example:\n  causeway service key create qwen web-app --requests-per-minute 600 --ttl 90d")]
-    CreateWith(CreateArgs),
 }
 
 /// Arguments of `service key create`.
@@ -125,12 +110,7 @@ async fn create(arguments: CreateArgs, context: &Context, client: &Client) -> Re
 pub async fn run(command: KeyCommand, context: &Context) -> Result<Exit, CliError> {
     let client = context.client()?;
     match command {
-        KeyCommand::Create { service, name, requests_per_minute, tokens_per_minute, tokens_per_day } => {
-            let arguments =
-                CreateArgs { service, name, requests_per_minute, tokens_per_minute, tokens_per_day, ttl: None };
-            create(arguments, context, &client).await?;
-        }
-        KeyCommand::CreateWith(arguments) => create(arguments, context, &client).await?,
+        KeyCommand::Create(arguments) => create(arguments, context, &client).await?,
         KeyCommand::List { service, list } => {
             let keys = client.list(&path(&service, "keys"), list.query(), list.all).await?;
             context.output.list(&keys, KEY_COLUMNS, "name")?;

@@ -61,25 +61,7 @@ fn size(text: &str) -> Result<u64, String> {
     text.parse::<ByteSize>().map(|size| size.0).map_err(|_| "expected a size such as 500MB or 10GiB".to_owned())
 }
 
-/// All `volume` subcommands.
-#[derive(Debug, Subcommand)]
-pub enum VolumeVerb {
-    #[command(flatten)]
-    Other(VolumeCommand),
-    #[command(flatten)]
-    Snapshot(snapshots::SnapshotCommand),
-}
-
-impl VolumeVerb {
-    pub(crate) async fn run(self, context: &Context) -> Result<Exit, CliError> {
-        match self {
-            Self::Other(command) => run(command, context).await,
-            Self::Snapshot(command) => command.run(context).await,
-        }
-    }
-}
-
-/// The `volume` subcommands, without those for snapshots.
+/// The `volume` subcommands.
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
     /// Creates a volume. Its whole size is charged until it is deleted.
@@ -164,6 +146,8 @@ pub enum VolumeCommand {
         #[arg(long, value_name = "REGION", requires = "limit")]
         partner: Option<String>,
     },
+    #[command(flatten)]
+    Snapshot(snapshots::SnapshotCommand),
 }
 
 fn path(name: &str) -> String {
@@ -210,6 +194,7 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
                 client.call(Method::PATCH, &path(&name), Extra::json(&VolumeSize { size_bytes: size })).await?;
             show(context, volume, COLUMNS, "name")?;
         }
+        VolumeCommand::Snapshot(command) => return command.run(context).await,
         VolumeCommand::Save(copy) => return copy.save(context).await,
         VolumeCommand::Restore { copy, yes } => return copy.restore(context, yes).await,
         VolumeCommand::Delete { name, hosted, yes } => {

@@ -46,7 +46,7 @@ class Estimate:
 
 
 def up_to_parameter(shown: Estimate | None) -> Json:
-    """The query that holds a submission to an estimate. Older nodes state no `task_costs`, and would refuse it."""
+    """The query that holds a submission to an estimate. Only that of a task or an array has `task_costs`."""
     if shown is None or not shown.priced or shown.raw.get("task_costs") is None:
         return {}
     return {"up_to": ",".join(f"{cost.currency}:{cost.total_micro}" for cost in _costs(shown.raw, "task_costs"))}

@@ -158,9 +158,9 @@ class Plan:
     _file_index: bytes = field(default=b"", repr=False, compare=False, kw_only=True)
 
     @property
-    def purchase(self) -> Purchase | None:
-        """None at a node of an older release."""
-        return Purchase.parse(self.raw["purchase"]) if self.raw.get("purchase") else None
+    def purchase(self) -> Purchase:
+        """What a task made from the plan buys."""
+        return Purchase.parse(self.raw["purchase"])
 
     @classmethod
     def parse(cls, raw: Json) -> Self:

@@ -229,7 +229,7 @@ impl ServiceSpec {
             "drain_timeout": self.drain_timeout_s,
         });
 
-        // Later fields are left out unless they are set, so that a node of release 0.3.0 accepts the block.
+        // Optional fields are left out unless they are set.
         if !self.other_models.is_empty() {
             block["model"] = self.model.iter().chain(&self.other_models).cloned().collect();
         }

@@ -1,6 +1,5 @@
 //! `project invite`, `invitations` and `uninvite`, and the calls of `login --invitation`.
 
-use super::project::{self, ProjectCommand};
 use super::{Collection, name};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print};
@@ -20,11 +19,9 @@ pub(crate) const COLUMNS: &[Column] = &[
 ];
 const INVITATIONS: Collection = Collection { path: "/v1/project-invitations", columns: COLUMNS, key: "id" };
 
-/// All `project` subcommands.
+/// The `project` subcommands for invitations.
 #[derive(Debug, Subcommand)]
-pub enum ProjectVerb {
-    #[command(flatten)]
-    Other(ProjectCommand),
+pub enum InvitationCommand {
     /// Prints a link that adds one colleague to a project.
     #[command(after_help = "Example:\n  causeway project invite vision --note 'Li Wei'")]
     Invite {
@@ -54,18 +51,13 @@ pub enum ProjectVerb {
         #[arg(value_parser = name)]
         id: String,
     },
-    /// Shows or changes the providers, custodians and areas that a project may use.
-    #[command(after_help = "Examples:\n  causeway project policy clinic\n  \
-        causeway project policy clinic --providers beijing,dalian --custodians none --areas CN")]
-    Policy(super::policy::PolicyArgs),
 }
 
 /// Runs a subcommand.
-pub async fn run(verb: ProjectVerb, context: &Context) -> Result<Exit, CliError> {
+pub async fn run(command: InvitationCommand, context: &Context) -> Result<Exit, CliError> {
     let output = &context.output;
-    match verb {
-        ProjectVerb::Other(command) => return project::run(command, context).await,
-        ProjectVerb::Invite { name, role, ttl, note } => {
+    match command {
+        InvitationCommand::Invite { name, role, ttl, note } => {
             let ttl_s = ttl.map(|ttl| ttl.as_secs().max(1));
             let request = json!({ "project": name, "role": role, "ttl_s": ttl_s, "note": note });
             let link: Reply<IssuedProjectInvitation> = context.client()?.post_as(INVITATIONS.path, &request).await?;
@@ -84,12 +76,11 @@ pub async fn run(verb: ProjectVerb, context: &Context) -> Result<Exit, CliError>
                 output.say("warning: this address works only on this machine; replace it with the node's public one");
             }
         }
-        ProjectVerb::Invitations { name, list } => {
+        InvitationCommand::Invitations { name, list } => {
             let filter = vec![("project", name.or_else(|| context.project_flag()))];
             INVITATIONS.list(context, &context.client()?, &list, filter).await?;
         }
-        ProjectVerb::Policy(args) => super::policy::run(args, context).await?,
-        ProjectVerb::Uninvite { id } => {
+        InvitationCommand::Uninvite { id } => {
             INVITATIONS.remove(&context.client()?, &id).await?;
             output.say(format!("revoked invitation {id}"));
         }

@@ -1,6 +1,7 @@
 //! `project`.
 
-use super::{Collection, name};
+use super::invitation::{self, InvitationCommand};
+use super::{Collection, name, policy};
 use crate::exit::{CliError, Exit};
 use crate::output::{Kind, column};
 use crate::{Context, ListArgs, confirm};
@@ -51,6 +52,12 @@ pub enum ProjectCommand {
         #[arg(short, long)]
         yes: bool,
     },
+    #[command(flatten)]
+    Invitation(InvitationCommand),
+    /// Shows or changes the providers, custodians and areas that a project may use.
+    #[command(after_help = "Examples:\n  causeway project policy clinic\n  \
+        causeway project policy clinic --providers beijing,dalian --custodians none --areas CN")]
+    Policy(policy::PolicyArgs),
 }
 
 /// Runs a subcommand.
@@ -62,6 +69,8 @@ pub async fn run(command: ProjectCommand, context: &Context) -> Result<Exit, Cli
             PROJECTS.create(context, &client, &project).await?;
             context.output.next(format!("causeway project invite {}", project.name));
         }
+        ProjectCommand::Invitation(command) => return invitation::run(command, context).await,
+        ProjectCommand::Policy(args) => policy::run(args, context).await?,
         ProjectCommand::List(paging) => PROJECTS.list(context, &client, &paging, Vec::new()).await?,
         ProjectCommand::Show { name } => PROJECTS.show(context, &client, &name).await?,
         ProjectCommand::Remove { name, yes } => {

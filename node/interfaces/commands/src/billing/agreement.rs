@@ -1,10 +1,9 @@
 //! `receipt agreement`: shows and verifies what a run's provider signed before its receipt.
 
-use super::receipt::{self, ReceiptCommand, check_keys, find};
-use super::{credit_note, print_page};
+use super::print_page;
+use super::receipt::{check_keys, find};
 use crate::output::{Column, Kind, column, wide};
 use crate::{CliError, Context, Exit, Output, encode};
-use clap::Subcommand;
 use node_api::billing::agreement::AgreementView;
 use serde_json::json;
 
@@ -25,42 +24,12 @@ const COLUMNS: &[Column] = &[
     wide("PROVIDER KEY", "provider_key", Kind::Text),
 ];
 
-/// All `receipt` subcommands.
-#[derive(Debug, Subcommand)]
-pub enum ReceiptVerb {
-    /// The verbs on receipts themselves.
-    #[command(flatten)]
-    Receipt(ReceiptCommand),
-    /// Shows the offer, acceptance and outcome that a run's provider signed. With `-o json` it includes the signatures.
-    #[command(after_help = "Example:\n  causeway receipt agreement ID -o json > agreement.json")]
-    Agreement {
-        /// The receipt's id, or a task's id for its last run.
-        id: String,
-    },
-    /// As the buyer, contests a charge and asks its provider for a credit note.
-    #[command(
-        after_help = "Example:\n  causeway receipt dispute ID --credit 120 --note 'two of the chips were faulty'"
-    )]
-    Dispute(credit_note::DisputeArgs),
-    /// As the provider, credits all runs and machines for the time of an incident.
-    #[command(after_help = "Example:\n  causeway receipt credit --pool h800 --from 2026-01-31T09:30+08:00 \
-        --until 2026-01-31T14:00+08:00 --note 'storage outage'")]
-    Credit(credit_note::IncidentArgs),
-}
-
-/// Runs a subcommand.
-pub async fn run(verb: ReceiptVerb, context: &Context) -> Result<Exit, CliError> {
-    let id = match verb {
-        ReceiptVerb::Receipt(command) => return receipt::run(command, context).await,
-        ReceiptVerb::Dispute(arguments) => return credit_note::dispute(arguments, context).await,
-        ReceiptVerb::Credit(arguments) => return credit_note::credit(arguments, context).await,
-        ReceiptVerb::Agreement { id } => id,
-    };
+/// Shows the agreement of the run with this receipt's or task's id.
+pub(super) async fn show(id: String, context: &Context) -> Result<(), CliError> {
     let client = context.client()?;
     let id = if node_api::billing::parse_receipt_id(&id).is_none() { find(&client, &id).await?.id.clone() } else { id };
     let reply = client.get_as::<AgreementView>(&format!("/v1/receipts/{}/agreement", encode(&id)), Vec::new()).await?;
-    print_page(&context.output, reply.json, COLUMNS, "id")?;
-    Ok(Exit::Ok)
+    print_page(&context.output, reply.json, COLUMNS, "id")
 }
 
 pub(super) fn verify(

@@ -1,6 +1,6 @@
 //! The verbs of billing and settlement, and the cost in `task status`.
 
-pub mod agreement;
+mod agreement;
 pub mod balance;
 pub mod booking;
 pub(crate) mod booking_terms;

@@ -1,6 +1,6 @@
 //! `receipt`: lists, shows, verifies and settles the receipts of runs.
 
-use super::{measure, print_readable_page, with_decimals};
+use super::{agreement, credit_note, measure, print_readable_page, with_decimals};
 use crate::output::{Column, Kind, column, wide};
 use crate::{CliError, Client, Context, Exit, Format, ListArgs, Output, Reply, encode, read_text};
 use clap::Subcommand;
@@ -128,6 +128,21 @@ pub enum ReceiptCommand {
         #[arg(long, value_parser = parse_micro, allow_negative_numbers = true)]
         amount: u64,
     },
+    /// Shows the offer, acceptance and outcome that a run's provider signed. With `-o json` it includes the signatures.
+    #[command(after_help = "Example:\n  causeway receipt agreement ID -o json > agreement.json")]
+    Agreement {
+        /// The receipt's id, or a task's id for its last run.
+        id: String,
+    },
+    /// As the buyer, contests a charge and asks its provider for a credit note.
+    #[command(
+        after_help = "Example:\n  causeway receipt dispute ID --credit 120 --note 'two of the chips were faulty'"
+    )]
+    Dispute(credit_note::DisputeArgs),
+    /// As the provider, credits all runs and machines for the time of an incident.
+    #[command(after_help = "Example:\n  causeway receipt credit --pool h800 --from 2026-01-31T09:30+08:00 \
+        --until 2026-01-31T14:00+08:00 --note 'storage outage'")]
+    Credit(credit_note::IncidentArgs),
 }
 
 /// Runs a subcommand.
@@ -154,6 +169,9 @@ pub async fn run(command: ReceiptCommand, context: &Context) -> Result<Exit, Cli
             print_readable_page(output, page, COLUMNS, "id")?;
         }
         ReceiptCommand::Show { id } => show(output, &find(&context.client()?, &id).await?)?,
+        ReceiptCommand::Agreement { id } => agreement::show(id, context).await?,
+        ReceiptCommand::Dispute(arguments) => return credit_note::dispute(arguments, context).await,
+        ReceiptCommand::Credit(arguments) => return credit_note::credit(arguments, context).await,
         ReceiptCommand::Verify { file, provider_key, buyer_key } => {
             crate::active_dictionary::load(context).await;
             verify(output, &file, [&provider_key, &buyer_key])?;
@@ -248,7 +266,7 @@ fn verify(output: &Output, file: &str, trusted: [&[String]; 2]) -> Result<(), Cl
         return super::booking_terms::verify(output, file, signed_sale, trusted);
     }
     if let Ok(agreement) = serde_json::from_str(&text) {
-        return super::agreement::verify(output, file, &agreement, trusted);
+        return agreement::verify(output, file, &agreement, trusted);
     }
     let receipt: ReceiptView = serde_json::from_str(&text).map_err(|error| {
         CliError::usage(format!("{file}: expected the output of `causeway receipt show ID -o json`: {error}"))

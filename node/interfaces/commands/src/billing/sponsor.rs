@@ -2,7 +2,6 @@
 
 use super::{print_page, with_decimals};
 use crate::output::{Column, Kind, column, wide};
-use crate::partner::{self, PartnerCommand};
 use crate::{CliError, Context, Exit, ListArgs, encode};
 use clap::Subcommand;
 use consensus_billing::money::{Currency, MoneyError, parse_micro};
@@ -27,12 +26,9 @@ const PAYOUTS: &[Column] = &[
     wide("RECORDED AT", "recorded_at", Kind::Text),
 ];
 
-/// All `partner` subcommands.
+/// The `partner` subcommands for margins and payouts.
 #[derive(Debug, Subcommand)]
-pub enum PartnerVerb {
-    /// The verbs on partners themselves.
-    #[command(flatten)]
-    Partner(PartnerCommand),
+pub enum SponsorCommand {
     /// Sets the share of a partner's revenue that this region keeps. Past months keep their margin.
     #[command(after_help = "Example:\n  causeway partner margin acme --percent 15")]
     Margin {
@@ -96,17 +92,16 @@ fn signed(text: &str) -> Result<i64, MoneyError> {
 }
 
 /// Runs a subcommand.
-pub async fn run(verb: PartnerVerb, context: &Context) -> Result<Exit, CliError> {
+pub async fn run(command: SponsorCommand, context: &Context) -> Result<Exit, CliError> {
     let (client, output) = (context.client()?, &context.output);
     let path = |partner: &str, rows: &str| format!("/v1/partners/{}/{rows}", encode(partner));
-    match verb {
-        PartnerVerb::Partner(command) => return partner::run(command, context).await,
-        PartnerVerb::Margin { partner, percent, from, pool } => {
+    match command {
+        SponsorCommand::Margin { partner, percent, from, pool } => {
             let request = json!({ "percent_micro": percent, "from": from.map(|from| from.to_string()), "pool": pool });
             let margin = client.post(&path(&partner, "margins"), request).await?;
             output.one(&with_decimals(output, margin), MARGINS, "from")?;
         }
-        PartnerVerb::Margins { partner, list } => {
+        SponsorCommand::Margins { partner, list } => {
             print_page(
                 output,
                 client.list(&path(&partner, "margins"), list.query(), list.all).await?,
@@ -114,7 +109,7 @@ pub async fn run(verb: PartnerVerb, context: &Context) -> Result<Exit, CliError>
                 "from",
             )?;
         }
-        PartnerVerb::Payout { partner, amount, currency, reference, date, advance } => {
+        SponsorCommand::Payout { partner, amount, currency, reference, date, advance } => {
             let request = json!({
                 "amount_micro": amount, "currency": currency, "reference": reference,
                 "paid_on": date.map(|date| date.to_string()), "advance": advance,
@@ -123,7 +118,7 @@ pub async fn run(verb: PartnerVerb, context: &Context) -> Result<Exit, CliError>
             output.one(&with_decimals(output, payout), PAYOUTS, "reference")?;
             output.next(format!("causeway partner statement {partner}"));
         }
-        PartnerVerb::Payouts { partner, list } => {
+        SponsorCommand::Payouts { partner, list } => {
             let page = client.list(&path(&partner, "payouts"), list.query(), list.all).await?;
             print_page(output, page, PAYOUTS, "reference")?;
         }

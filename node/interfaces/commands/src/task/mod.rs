@@ -452,7 +452,7 @@ fn show_plan(output: &Output, plan: &Reply<PlanView>, file: &str) -> Result<(), 
         Format::Table | Format::Wide => {}
     }
     print(&plan_text(output, plan, file)?)?;
-    purchase::show_planned(output, &plan.json);
+    purchase::show_planned(output, plan);
     Ok(())
 }
 

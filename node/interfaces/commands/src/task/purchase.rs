@@ -6,6 +6,7 @@ use crate::output::{Output, chip_name};
 use cpi::task::job::Amount;
 use cpi::units::{ByteSize, DurationText};
 use node_api::spot::{StartView, StartsView};
+use node_api::tasks::PlanView;
 use node_api::tasks::purchase::PurchaseView;
 
 /// Shows the purchase of a new task, and returns its time limit. The task is accepted, so a failure is not an error.
@@ -38,16 +39,16 @@ pub(crate) async fn announce_extension(client: &Client, output: &Output, id: &st
     }
 }
 
-/// Shows the purchase in the response to a plan, if it has one.
-pub(super) fn show_planned(output: &Output, plan: &serde_json::Value) {
-    if let Ok(purchase) = serde_json::from_value(plan["purchase"].clone()) {
-        output.say(text(&purchase, output.draws()));
+/// Shows what a task made from `plan` buys.
+pub(super) fn show_planned(output: &Output, plan: &PlanView) {
+    if let Some(purchase) = &plan.purchase {
+        output.say(text(purchase, output.draws()));
     }
-    if let Some(text) = serde_json::from_value(plan["starts"].clone()).ok().as_ref().and_then(starts_text) {
+    if let Some(text) = plan.starts.as_ref().and_then(starts_text) {
         output.say(text);
     }
-    let regions: Vec<String> = serde_json::from_value(plan["declared_chips"].clone()).unwrap_or_default();
-    if !regions.is_empty() && plan["offers"].as_array().is_some_and(|offers| offers.len() > 1) {
+    let regions = &plan.declared_chips;
+    if !regions.is_empty() && plan.offers.len() > 1 {
         output.say(format!("offers with chips that are only declared: {}", regions.join(", ")));
     }
 }
