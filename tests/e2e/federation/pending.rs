@@ -36,6 +36,12 @@ fn path_of(key: StableKey) -> String {
 async fn register_alone(client: &Client, text: &str) -> Value {
     let answer = client.post("/v1/identifiers", json!({ "cpi": text })).await.expect("durable here");
     assert_eq!((&answer["state"], &answer["pending"]["change"]), (&json!("pending"), &json!("register")), "{answer}");
+
+    let path = path_of(key_of(text));
+    let (view, headers) =
+        client.call_with_headers(Method::GET, &path, Extra::default()).await.expect("shown on request");
+    assert_eq!(view["state"], "pending");
+    assert!(!headers.contains_key("etag"), "only a revision has an ETag");
     answer
 }
 

@@ -48,6 +48,19 @@ async fn an_idempotency_key_maps_to_one_task_across_restarts() {
     assert_eq!(code_of(submit(&client, &task("two"), "key").await), conflict);
     let page = client.get("/v1/tasks", vec![]).await.expect("a page");
     assert_eq!((items(&page).len(), &page["total"]), (1, &serde_json::json!(1)));
+
+    a_task_in_yaml_is_created_with_its_location(&ring).await;
+}
+
+async fn a_task_in_yaml_is_created_with_its_location(ring: &Ring) {
+    let body = Some(("application/yaml".to_owned(), "name: t\ncommand: [\"true\"]\n".to_owned()));
+    let request = Request { target: "/v1/tasks".to_owned(), headers: Vec::new(), body };
+    let response = ApiCaller::open(ring).await.send("POST", &request).await;
+    assert_eq!(response.status(), 201);
+
+    let location = response.headers()["location"].clone();
+    let created: Value = response.json().await.expect("a task");
+    assert_eq!(location, format!("/v1/tasks/{}", id_of(&created)).as_str());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -115,6 +115,11 @@ async fn a_registration_returns_location_etag_and_freshness() {
     let found = get(&node, &place).await;
     assert_eq!(found.headers()["x-source-node"], "m1");
     assert_eq!(value(found).await, registered);
+
+    // Registering the same text again makes no revision.
+    let again = register(&node, &[], CPI).await;
+    assert_eq!(again.status(), 201);
+    assert_eq!(again.headers()["etag"], "\"1\"");
     node.stop().await;
 }
 
@@ -204,6 +209,9 @@ async fn a_change_needs_the_revision_that_it_changes() {
     };
     assert_eq!(problem(change(None).await).await.field_errors[0].field, "If-Match");
     assert_eq!(problem(change(Some("\"7\"")).await).await.code, "stale_revision");
+    let changed = change(Some("\"1\"")).await;
+    assert_eq!(changed.status(), 200);
+    assert_eq!(changed.headers()["etag"], "\"2\"");
     node.stop().await;
 }
 
