@@ -19,6 +19,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+/// The name under which a stream is stored.
+#[derive(Debug, Clone, Copy)]
+pub enum StreamName {
+    /// Its SHA-256, which must be this one if one is given.
+    Sha256(Option<ContentDigest>),
+    /// Its list name, which other nodes check without hashing it as a whole. Below 8 MiB, its SHA-256.
+    Listed,
+}
+
 impl ArtifactStore {
     /// Stores a stream of at most `bytes_max` bytes. If `expected` is given, the content digest must match it.
     ///
@@ -26,7 +35,7 @@ impl ArtifactStore {
     /// On [`PutError`], no partial data remains.
     pub async fn put<S, E>(
         &self,
-        mut content: S,
+        content: S,
         expected: Option<ContentDigest>,
         bytes_max: u64,
     ) -> Result<Stored, PutError>
@@ -34,6 +43,15 @@ impl ArtifactStore {
         S: Stream<Item = Result<Bytes, E>> + Unpin + Send,
         E: Into<io::Error>,
     {
+        self.put_as(&mut content.map(|piece| piece.map_err(Into::into)), StreamName::Sha256(expected), bytes_max).await
+    }
+
+    pub(crate) async fn put_as(
+        &self,
+        content: &mut (dyn Stream<Item = io::Result<Bytes>> + Unpin + Send),
+        name: StreamName,
+        bytes_max: u64,
+    ) -> Result<Stored, PutError> {
         // The channel is bounded, so a slow disk applies backpressure to the sender.
         let (chunks, mut received) = tokio::sync::mpsc::channel::<Bytes>(8);
         let store = self.clone();
@@ -49,7 +67,7 @@ impl ArtifactStore {
             let chunk = match chunk {
                 Ok(chunk) => chunk,
                 Err(error) => {
-                    broken = Some(PutError::Source(error.into()));
+                    broken = Some(PutError::Source(error));
                     break;
                 }
             };
@@ -63,7 +81,7 @@ impl ArtifactStore {
         if let Some(broken) = broken {
             return Err(broken);
         }
-        let finished = spawn_blocking(move || draft.finish(expected));
+        let finished = spawn_blocking(move || draft.finish(name));
         finished.await.map_err(|error| PutError::Disk(io::Error::other(error)))?
     }
 
@@ -101,7 +119,7 @@ impl ArtifactStore {
         let left = self.total_bytes_max().saturating_sub(self.totals().1).max(bytes);
         let mut draft = Intake::new(self, self.promise(bytes).map_err(PutError::no_space)?)?;
         each_chunk(&mut file, |chunk| draft.write(chunk, object_bytes_max.min(left)))?;
-        draft.finish(Some(expected))
+        draft.finish(StreamName::Sha256(Some(expected)))
     }
 
     /// Stores all of `content`, enforcing the store's size limits. Blocking.
@@ -111,7 +129,7 @@ impl ArtifactStore {
             intake.write(bytes, self.object_bytes_max())?;
             self.check_limit(intake.size_bytes)
         })?;
-        intake.finish(None)
+        intake.finish(StreamName::Sha256(None))
     }
 
     /// Blocks until the region's standby, if there is one, has the artifact too.
@@ -230,8 +248,11 @@ impl Intake {
         Ok(())
     }
 
-    /// Fails if `expected` is given and the content digest differs.
-    fn finish(self, expected: Option<ContentDigest>) -> Result<Stored, PutError> {
+    fn finish(self, name: StreamName) -> Result<Stored, PutError> {
+        let expected = match name {
+            StreamName::Sha256(expected) => expected,
+            StreamName::Listed => None,
+        };
         let store = &self.sink.store;
         if self.size_bytes < CHUNKED_BYTES_MIN {
             drop(self.sink.space);
@@ -246,8 +267,14 @@ impl Intake {
 
         let chunks = self.cutter.finish(&self.sink).map_err(PutError::disk)?;
         let rows = chunks.iter().map(|chunk| (*chunk, store.objects().keys.shared_id(chunk))).collect();
-        let stored = store.add_layout(found, &Layout::file(rows)).map_err(PutError::disk)?;
-        store.save_list(&found, &ChunkList::of(&chunks));
+        let list = ChunkList::of(&chunks);
+        let (digest, layout) = match name {
+            StreamName::Sha256(_) => (found, Layout::file(rows)),
+            StreamName::Listed => (list.name(found), Layout::listed(found, rows)),
+        };
+
+        let stored = store.add_layout(digest, &layout).map_err(PutError::disk)?;
+        store.save_list(&digest, &list);
         Ok(stored)
     }
 }

@@ -20,11 +20,11 @@ pub struct Artifacts {
 }
 
 impl Artifacts {
-    /// Stores a stream and returns its digest and length. Fails if `expected` is given and does not match.
+    /// Stores a stream and returns its digest and length.
     pub async fn put(
         &self,
-        content: BoxStream<'static, std::io::Result<Bytes>>,
-        expected: Option<ContentDigest>,
+        mut content: BoxStream<'static, std::io::Result<Bytes>>,
+        name: StreamName,
     ) -> Result<(ContentDigest, u64), ApiError> {
         let left = self.total_bytes_max.saturating_sub(self.store.stats().bytes);
         let full = || {
@@ -34,7 +34,7 @@ impl Artifacts {
         if left == 0 {
             return Err(full());
         }
-        let stored = match self.store.put(content, expected, self.object_bytes_max.min(left)).await {
+        let stored = match self.store.put_as(&mut content, name, self.object_bytes_max.min(left)).await {
             Err(PutError::TooLarge { .. }) if left < self.object_bytes_max => return Err(full()),
             stored => stored?,
         };
