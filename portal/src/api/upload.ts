@@ -24,7 +24,7 @@ export function uploadArtifact(
 ): Promise<Stored> {
   return new Promise((resolve, reject) => {
     const request = new XMLHttpRequest();
-    request.open('POST', '/v1/artifacts');
+    request.open('POST', '/v1/artifacts?stored_names=true');
     request.responseType = 'json';
     request.setRequestHeader('Content-Type', 'application/octet-stream');
     request.setRequestHeader('X-Project', project);

@@ -23,6 +23,7 @@ mod logs;
 mod losses;
 pub(crate) mod machines;
 mod models;
+mod names;
 mod new_chip;
 mod object_storage;
 mod places;

@@ -71,6 +71,7 @@ pub use engine::Engine;
 pub use error::PutError;
 pub use fetch::{ArtifactFetcher, ByteStream, FetchError, StreamOpener, Wanted};
 pub use folders::FolderError;
+pub use intake::StreamName;
 pub use node_storage::encrypted::content::Content;
 pub use node_storage::encrypted::keys::OpenStoreError;
 pub use objects::ObjectStore;

@@ -3,6 +3,7 @@
 mod chunks;
 
 use crate::Artifacts;
+use crate::intake::StreamName;
 use crate::names::{DOWNLOAD_WAIT, REQUEST_WAIT, prove_sha256};
 use crate::projects::{ProjectArtifacts, may_read};
 use crate::reads;
@@ -18,7 +19,7 @@ use node_api::access::Permission;
 use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts, MissingWithNaming, StoredView};
 use node_api::problem::{ApiError, Code};
 use node_http::caller::{Caller, Creator};
-use node_http::extract::{Json, Path};
+use node_http::extract::{Json, Path, Query};
 use node_http::state::AppState;
 use node_http::task_lookup::TaskLookup;
 use std::sync::Arc;
@@ -35,12 +36,12 @@ async fn store(
     state: &AppState,
     project: &str,
     body: Body,
-    expected: Option<ContentDigest>,
+    name: StreamName,
 ) -> Result<(ContentDigest, u64), ApiError> {
     let length = body.size_hint().lower();
     let pieces = body.into_data_stream().map_err(std::io::Error::other).boxed();
     let service = state.service::<Arc<Artifacts>>()?;
-    let put = |pieces| service.put(pieces, expected);
+    let put = |pieces| service.put(pieces, name);
     let Some(artifacts) = state.extension::<ProjectArtifacts>() else { return put(pieces).await };
     // This only evicts. The upload fails by itself if it does not fit.
     let _ = artifacts.store.check_limit(length);
@@ -96,7 +97,7 @@ pub async fn put(
     if let Some(size_bytes) = reusable_size(&state, &creator.caller, expected, &mut ReadBudget::unlimited()).await? {
         return Ok((StatusCode::OK, Json(StoredView { digest, size_bytes })));
     }
-    let (_, size_bytes) = store(&state, project, body, Some(expected)).await?;
+    let (_, size_bytes) = store(&state, project, body, StreamName::Sha256(Some(expected))).await?;
     Ok((StatusCode::CREATED, Json(StoredView { digest, size_bytes })))
 }
 
@@ -113,16 +114,26 @@ async fn announce_close(request: Request, next: Next) -> Response {
     response
 }
 
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct UploadQuery {
+    /// Store content of 8 MiB or more under its list name, and return that. Other regions then hash it once, not twice.
+    #[serde(default)]
+    stored_names: bool,
+}
+
 /// Uploads an artifact and returns its digest.
-#[utoipa::path(post, path = "/v1/artifacts", tag = "artifacts",
+#[utoipa::path(post, path = "/v1/artifacts", tag = "artifacts", params(UploadQuery),
     request_body(content = String, content_type = "application/octet-stream"),
     responses((status = 201, description = "Stored", body = StoredView)))]
 pub async fn post(
     State(state): State<AppState>,
     creator: Creator,
+    Query(query): Query<UploadQuery>,
     body: Body,
 ) -> Result<(StatusCode, Json<StoredView>), ApiError> {
-    let (digest, size_bytes) = store(&state, creator.owner(&state, Permission::Submit)?.project, body, None).await?;
+    let name = if query.stored_names { StreamName::Listed } else { StreamName::Sha256(None) };
+    let (digest, size_bytes) = store(&state, creator.owner(&state, Permission::Submit)?.project, body, name).await?;
     Ok((StatusCode::CREATED, Json(StoredView { digest: digest.to_string(), size_bytes })))
 }
 

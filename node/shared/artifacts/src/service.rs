@@ -1,5 +1,6 @@
 //! The artifact store as the routes use it: enforces upload limits and maps errors to API problems.
 
+use crate::intake::StreamName;
 use crate::{ArtifactStore, PutError};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;

@@ -197,6 +197,22 @@ async fn a_second_save_stores_and_sends_only_what_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_clients_list_covers_a_folders_archive_and_an_upload_of_that_is_its_twin() {
+    let dir = tempfile::tempdir().unwrap();
+    let kept = store(&dir, "kept");
+    let (digest, archive) = save(&kept, 1);
+
+    let mut rest = archive.as_slice();
+    for chunk in kept.list_for_client(&digest).unwrap().iter() {
+        chunk.verify(rest.split_off(..chunk.size_bytes as usize).unwrap()).unwrap();
+    }
+    assert!(rest.is_empty());
+
+    let upload = kept.put_reader(&mut archive.as_slice()).unwrap().digest;
+    assert_eq!(kept.twins(&[upload]), [(upload, digest)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_folder_gets_the_digest_of_its_archive_without_a_copy() {
     let dir = tempfile::tempdir().unwrap();
     let (there, here) = (store(&dir, "there"), store(&dir, "here"));

@@ -155,7 +155,10 @@ async fn a_corrupt_artifact_is_reported_as_absent_until_it_is_uploaded_again() {
     here.lay_out(run_of(HERE), &[digest]).unwrap_err();
     let service = Artifacts { store: here.clone(), object_bytes_max: MAX, total_bytes_max: MAX };
     assert_eq!(service.size(&digest), None);
-    service.put(Box::pin(futures::stream::iter([Ok(content(300_000))])), Some(digest)).await.unwrap();
+    service
+        .put(Box::pin(futures::stream::iter([Ok(content(300_000))])), crate::StreamName::Sha256(Some(digest)))
+        .await
+        .unwrap();
     assert_eq!(service.size(&digest), Some(300_000));
     assert_eq!(read(&here, &digest).await, content(300_000));
 }

@@ -82,7 +82,9 @@ export function Checkpoints({ task }: { task: Task }): ReactNode {
                     label={t.one(sequence)}
                     fileName={`checkpoint-${sequence}.tar`}
                     prepare={() =>
-                      http.GET('/v1/tasks/{id}/checkpoint', { params: { path, query: { checkpoint: digest } } })
+                      http.GET('/v1/tasks/{id}/checkpoint', {
+                        params: { path, query: { checkpoint: digest, stored_names: true } },
+                      })
                     }
                   />
                 ),
