@@ -115,6 +115,10 @@ impl Runs {
     /// Keeps the checkpoint folder of an ended run that did not succeed, for the task's next run. Blocking.
     pub(super) fn set_aside(&self, key: RunKey) -> io::Result<()> {
         let run = self.folder(&name_of(&key));
+        if run.read_end()?.is_none_or(|end| end.reason.is_none()) {
+            return Ok(());
+        }
+
         let record = run.read_record()?;
         let Some(checkpoint) = record.options.checkpoint.as_ref().filter(|_| record.moves_chunks()) else {
             return Ok(());
@@ -122,7 +126,7 @@ impl Runs {
 
         let work = run.path(folder::WORK);
         let bytes = adapter_files::checkpoint::reusable_bytes(&work, checkpoint)?;
-        if bytes == 0 || run.read_end()?.is_none_or(|end| end.reason.is_none()) {
+        if bytes == 0 {
             return Ok(());
         }
 

@@ -55,6 +55,8 @@ impl<K, V> Clone for Table<K, V> {
 }
 
 fn to_json(mut out: Vec<u8>, row: &impl Serialize) -> Vec<u8> {
+    // Most rows fit, so the buffer need not grow step by step.
+    out.reserve(1 << 10);
     serde_json::to_writer(&mut out, row).expect("a row has only plain fields");
     out
 }

@@ -184,9 +184,7 @@ impl Driver {
         }
         let records = std::mem::take(&mut self.writing);
         let mut batch = RecordBatch::default();
-        for record in &records {
-            TaskRecords::put(&mut batch, record);
-        }
+        TaskRecords::put_all(&mut batch, &records);
         self.statements.write(&mut batch);
         self.read_model.summarise(&mut batch, &records);
         if let Some(hook) = &self.records.write_hook {

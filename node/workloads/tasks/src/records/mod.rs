@@ -35,6 +35,7 @@ use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::Reason;
 use rows::*;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Why records could not be read or written.
@@ -130,6 +131,22 @@ impl TaskRecords {
     /// The underlying record store.
     pub fn records(&self) -> &Records {
         &self.records
+    }
+
+    /// Adds records to a batch. A custody record or a lease that a later one replaces is not encoded.
+    pub fn put_all(batch: &mut RecordBatch, records: &[Record]) {
+        let mut custodies = BTreeSet::new();
+        let mut leases = BTreeSet::new();
+        let is_latest = |record: &&Record| match record {
+            Record::Custody(custody) => custodies.insert((custody.task, custody.closed)),
+            Record::Lease(lease) => leases.insert(lease.attempt),
+            _ => true,
+        };
+
+        let latest: Vec<&Record> = records.iter().rev().filter(is_latest).collect();
+        for record in latest.into_iter().rev() {
+            Self::put(batch, record);
+        }
     }
 
     /// Adds one record to a batch.
