@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds `causeway` from an earlier commit, once, and prints the program's path. The programs that outlast an upgrade of
-# the node are beside it: the supervisor, the runner and the local plugin.
+# the node are beside it: the supervisor, the runner, and the plugins for this machine and for OpenStack.
 #
 #   scripts/old-release.sh COMMIT
 #   CAUSEWAY_CACHE=DIR   the cache folder (default: ~/.cache/causeway)
@@ -15,7 +15,7 @@ commit=$(git rev-parse --quiet --verify "${1:?name a commit}^{commit}") \
   || { say "this clone has no commit $1: run 'git fetch --unshallow', or pass OLD=path/to/causeway"; exit 1; }
 cache=$(realpath -m "${CAUSEWAY_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/causeway}")
 folder=$cache/release-$commit
-programs=(causeway causeway-run-supervisor causeway-runner causeway-adapter-local)
+programs=(causeway causeway-run-supervisor causeway-runner causeway-adapter-local causeway-adapter-openstack)
 
 is_built() {
   for name in "${programs[@]}"; do

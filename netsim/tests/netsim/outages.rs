@@ -1,6 +1,6 @@
 //! Runs through planned stops, crashes and partitions, in federations of one to four regions.
 
-use consensus_core::negotiation::{Input, NegotiationConfig};
+use consensus_core::negotiation::{Input, Message, NegotiationConfig, Notice, PlannedStop};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::ReasonCode;
 use cpi::task::OnPartition;
@@ -9,6 +9,7 @@ use netsim::node::Node;
 use netsim::testing::{place, pool, task};
 use netsim::wan::Wan;
 use netsim::world::Job;
+use std::collections::{BTreeMap, BTreeSet};
 
 const MINUTE_MS: u64 = 60_000;
 const STOP_MS: u64 = 30 * MINUTE_MS;
@@ -291,7 +292,7 @@ fn a_cancellation_around_the_end_of_an_outage_ends_the_run() {
 fn wait_for(world: &mut World, side: &[usize], others: &[usize]) {
     let others = others.iter().map(|at| MemberId(*at as u64 + 1)).collect();
     for at in side {
-        world.update(*at, |machine, now| drop(machine.wait_for_members(now, &others)));
+        world.update(*at, |machine, now| drop(machine.wait_for_members(now, &others, &BTreeSet::new())));
     }
 }
 
@@ -327,4 +328,35 @@ fn a_run_lasts_through_an_upgrade_in_every_order() {
             assert_eq!((runs(&world, id), world.holder(0, id)), (1, Some(provider)), "{order:?}");
         }
     }
+}
+
+/// Region 0 runs its own task, restarts with 0.5.0, and then gets only what `node_migrate::boundary` sends it.
+#[test]
+fn upgraded_custodians_keep_the_run_of_a_holder_that_restarts_before_its_upgrade() {
+    let (mut world, id) = Case { provider: 0, ..CASE }.start();
+    let late = BTreeSet::from([MemberId(1)]);
+    world.stop(0, STOP_MS);
+    world.heal();
+    isolate(&mut world, 0);
+    world.restart(0);
+
+    for _ in 0..120 * 12 {
+        for at in [1, 2] {
+            let from = MemberId(at as u64 + 1);
+            let mut runs = BTreeMap::new();
+            world.update(at, |machine, now| runs = machine.wait_for_members(now, &late, &late));
+
+            for adopt in runs.into_values().flat_map(|runs| runs.adoptions) {
+                world.feed(0, Input::Message { from, message: Message::Adopt(adopt) });
+            }
+            let notice = Notice::Stopping(PlannedStop { incarnation: u64::MAX, for_ms: STOP_MS });
+            world.update(0, |machine, now| machine.handle_notice(now, from, notice));
+        }
+        assert!(runs_for(&mut world, id, 5_000));
+    }
+
+    // After its upgrade, the holder gets the lease back and renews it.
+    world.heal();
+    assert!(runs_through(&mut world, id, 60));
+    assert_eq!((runs(&world, id), world.holder(0, id)), (1, Some(0)));
 }

@@ -4,16 +4,25 @@
 //! announcing a planned stop to it, in the bytes of 0.5.0. That extends its leases and renews its wait for this node's
 //! runs. The negotiator waits in the same way for the members that [`Boundary::late_members`] names.
 //!
-//! No request of 0.5.0 is served here. Each gets the error in [`RETIRED`], which its CLI and its log show. Of its
-//! messages only cancellations are read, because the run would otherwise go on, unbilled, until the origin's upgrade.
+//! No request of 0.5.0 is served here. Each gets the error in [`RETIRED`], which its CLI and its log show. Only two things
+//! are read from its frames:
+//!
+//! - Who holds a run in this region, and whether the run is still wanted. An unwanted one would go on, unbilled, until the
+//!   holder's upgrade. This node asks the holder to renew its runs, and the response lists those that it has given up.
+//!   The request also keeps a cancelled task open there, so that its log and its last checkpoint are collected later.
+//! - Its incarnation, because it may be unable to resume its tasks after a restart.
+
+#[cfg(test)]
+mod tests;
 
 use crate::last_migration;
 use bytes::Bytes;
 use consensus_base::codec;
 use consensus_base::release::Release;
 use consensus_base::time::Timestamp;
+use consensus_core::negotiation::{Adopt, LateRuns, Message};
 use consensus_store::{RecordBatch, Records, StoreError};
-use cpi::ids::MemberId;
+use cpi::ids::{Epoch, MemberId};
 use cpi::run::RunId;
 use node_mesh::{MeshError, MeshHandle, Retired, StreamClass};
 use node_storage::{Table, tables};
@@ -86,24 +95,40 @@ impl Boundary {
         Ok(late)
     }
 
-    /// Makes a late member wait for this node for 12 hours more, and stop the `cancelled` runs.
-    pub async fn notify(&self, member: MemberId, cancelled: &[RunId]) -> Result<(), MeshError> {
-        let frames: Vec<Bytes> = [stop_notice()].into_iter().chain(cancelled.chunks(512).map(cancellations)).collect();
-        self.mesh.send_retired(member, NEGOTIATION, &frames).await
+    /// Makes a late member wait for this node for 12 hours more, and reminds it of `runs`.
+    pub async fn notify(&self, member: MemberId, runs: &LateRuns) -> Result<(), MeshError> {
+        self.mesh.send_retired(member, NEGOTIATION, &frames(runs)).await
     }
 }
 
-/// A frame of 0.5.0 is this version, a list of encoded messages, an optional signature, and then its tags, if it has any.
+/// A negotiation frame of 0.5.0 is this version, a list of encoded messages, an optional signature, and then its tags, if it
+/// has any. A message is this version, the number of its variant, and its fields.
 const FRAME_VERSION: u8 = 3;
 const FRAME_BYTES_MAX: usize = 256 << 10;
+const RUNS_PER_FRAME: usize = 512;
 const UNSIGNED: Option<Bytes> = None;
+const ADOPT_VARIANT: u32 = 7;
 const CANCEL_VARIANT: u32 = 8;
+const RENEW_VARIANT: u32 = 13;
+const RENEWED_VARIANT: u32 = 14;
+
+/// The same for a custody frame, which is only a list of messages.
+const CUSTODY_VERSION: u8 = 2;
+const BEAT_VARIANT: u32 = 0;
+
+/// No incarnation has this number, so this node's first renewal after the member's upgrade ends the stop.
+const INCARNATION: u64 = u64::MAX;
+
+/// The notice is last, because it applies only to the leases and the runs that the member has for this node by then.
+fn frames(runs: &LateRuns) -> Vec<Bytes> {
+    let adoptions = runs.adoptions.chunks(RUNS_PER_FRAME).map(adoptions);
+    let renewals = runs.leased.chunks(RUNS_PER_FRAME).map(renewal);
+    adoptions.chain(renewals).chain([stop_notice()]).collect()
+}
 
 fn stop_notice() -> Bytes {
     const STOPPING_TAG: u16 = 32;
     const IS_CRITICAL: bool = false;
-    // No incarnation has this number, so this node's first renewal after the member's upgrade ends the stop.
-    const INCARNATION: u64 = u64::MAX;
     const STOP_MS: u64 = 12 * 3_600_000;
 
     let stop = codec::encode_unversioned(&(INCARNATION, STOP_MS)).expect("plain fields");
@@ -111,20 +136,55 @@ fn stop_notice() -> Bytes {
     encoded(&(Vec::<Bytes>::new(), UNSIGNED, tags))
 }
 
-fn cancellations(runs: &[RunId]) -> Bytes {
-    let messages: Vec<Bytes> = runs.iter().map(|run| encoded(&(CANCEL_VARIANT, run))).collect();
+fn adoptions(adoptions: &[Adopt]) -> Bytes {
+    let message = |adopt: &Adopt| encoded(&(ADOPT_VARIANT, adopt.attempt, adopt.epoch, &adopt.custodians, adopt.stop));
+    let messages: Vec<Bytes> = adoptions.iter().map(message).collect();
     encoded(&(messages, UNSIGNED))
 }
 
-/// The runs that a negotiation frame of 0.5.0 cancels.
-pub fn cancelled_runs(frame: &[u8]) -> Vec<RunId> {
-    let messages: Vec<Bytes> = first_field(frame).unwrap_or_default();
-    let heads = messages.iter().filter_map(|message| first_field::<(u32, RunId)>(message));
-    heads.filter_map(|(variant, run)| (variant == CANCEL_VARIANT).then_some(run)).collect()
+fn renewal(runs: &[RunId]) -> Bytes {
+    const ROUND: u64 = 0;
+    const IS_COMPLETE: bool = false;
+
+    let message = encoded(&(RENEW_VARIANT, ROUND, INCARNATION, runs, IS_COMPLETE));
+    encoded(&(vec![message], UNSIGNED))
 }
 
-fn first_field<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    codec::decode_head(FRAME_VERSION, bytes, FRAME_BYTES_MAX).ok().map(|(field, _)| field)
+/// The adoptions and cancellations in a negotiation frame of 0.5.0. A run that the sender has given up counts as cancelled.
+pub fn orders(frame: &[u8]) -> Vec<Message> {
+    let messages: Vec<Bytes> = head(FRAME_VERSION, frame).unwrap_or_default();
+    messages.iter().filter_map(|message| orders_in(message)).flatten().filter(Message::is_bounded).collect()
+}
+
+fn orders_in(message: &[u8]) -> Option<Vec<Message>> {
+    match head::<u32>(FRAME_VERSION, message)? {
+        ADOPT_VARIANT => {
+            let (_, attempt, epoch, custodians, stop) =
+                head::<(u32, RunId, Epoch, Vec<MemberId>, bool)>(FRAME_VERSION, message)?;
+            Some(vec![Message::Adopt(Adopt { attempt, epoch, custodians, stop, cancelled_ms_ago: 0 })])
+        }
+        CANCEL_VARIANT => {
+            let (_, run) = head::<(u32, RunId)>(FRAME_VERSION, message)?;
+            Some(vec![Message::Cancel(run)])
+        }
+        RENEWED_VARIANT => {
+            let (_, _round, superseded) = head::<(u32, u64, Vec<RunId>)>(FRAME_VERSION, message)?;
+            Some(superseded.into_iter().map(Message::Cancel).collect())
+        }
+        _ => None,
+    }
+}
+
+/// The sender's incarnation, if a custody frame of 0.5.0 has a heartbeat.
+pub fn incarnation(frame: &[u8]) -> Option<u64> {
+    let messages: Vec<Bytes> = head(CUSTODY_VERSION, frame)?;
+    let mut heads = messages.iter().filter_map(|message| head::<(u32, u64)>(CUSTODY_VERSION, message));
+    heads.find_map(|(variant, incarnation)| (variant == BEAT_VARIANT).then_some(incarnation))
+}
+
+/// Decodes the first fields of `bytes`.
+fn head<T: serde::de::DeserializeOwned>(version: u8, bytes: &[u8]) -> Option<T> {
+    codec::decode_head(version, bytes, FRAME_BYTES_MAX).ok().map(|(fields, _)| fields)
 }
 
 fn encoded(value: &impl serde::Serialize) -> Bytes {

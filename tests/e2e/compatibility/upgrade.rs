@@ -1,5 +1,6 @@
 //! The upgrade from the last release, with its real programs. Run it with `make upgrade-test`.
 
+mod runner;
 mod runs;
 
 use crate::federation::governance::{get, replicated, run};

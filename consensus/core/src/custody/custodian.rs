@@ -232,6 +232,11 @@ impl Custodian {
         self.tasks.get(&task).map(|kept| &*kept.record)
     }
 
+    /// The newest states of all tasks in memory.
+    pub(crate) fn records(&self) -> impl Iterator<Item = &super::CustodyRecord> {
+        self.tasks.values().map(|kept| &*kept.record)
+    }
+
     /// Whether all other custodians of a task have been silent for so long that a lease renewed now could outlast an
     /// adopter's first one.
     pub(crate) fn is_isolated(&self, now: Now, task: TaskId) -> bool {

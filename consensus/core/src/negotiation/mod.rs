@@ -119,6 +119,7 @@ pub use frame::{
 pub use funds::{Funds, HeldRuns};
 pub use history::QueueHistory;
 pub use input::{Input, PlanRequest, RunNotice, Submission};
+pub use late_members::{LateRuns, NOT_UPGRADED};
 pub use message::{
     Accepted, Adopt, Ask, AskMode, Attempt, Award, CURRENCY_BYTES_MAX, ClassUpdate, Decline, Ended, Limits, Message,
     MessageClass, Offer, Progress, Renew, Renewed,

@@ -55,7 +55,7 @@ async fn refuse(core: &Core, class: StreamClass, peer: PeerId, mut stream: Strea
             let payload = Bytes::from_static(core.handlers.retired.refusal.as_bytes());
             writer.write_all(&encoded(&Frame { kind: FrameKind::Failed, deadline_ms: 0, payload, ..frame })).await?;
             writer.flush().await?;
-        } else if frame.kind == FrameKind::OneWay && class == StreamClass::Negotiation {
+        } else if frame.kind == FrameKind::OneWay && matches!(class, StreamClass::Negotiation | StreamClass::Custody) {
             // This fails only if nobody reads them.
             let _ = core.retired_frames.send((link.member, frame.payload));
         }
@@ -70,7 +70,7 @@ fn encoded(frame: &Frame) -> BytesMut {
 }
 
 impl MeshHandle {
-    /// The one-way frames that arrive on retired protocols of the negotiation class, each with its sender.
+    /// The one-way frames that arrive on retired protocols of the negotiation and custody classes, each with its sender.
     pub fn retired_frames(&self) -> broadcast::Receiver<(MemberId, Bytes)> {
         self.core.retired_frames.subscribe()
     }

@@ -11,6 +11,7 @@ mod machine;
 mod paths;
 mod prices;
 mod topology;
+mod upgrade;
 
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column};
@@ -335,6 +336,7 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
         }
     }
     lost_data::check(findings, &client).await;
+    upgrade::check(findings, &client).await;
     if let Ok(adapters) = client.list_as::<AdapterView>("/v1/adapters", Vec::new(), true).await {
         adapters.items.iter().for_each(|adapter| check_adapter(findings, adapter));
     }

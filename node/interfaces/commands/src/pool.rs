@@ -9,6 +9,8 @@ use crate::pool_collection::{self, CollectionCommand};
 use crate::pool_definition::{self, DefinitionCommand};
 use crate::{Context, ListArgs, confirm};
 use clap::Subcommand;
+use consensus_core::negotiation::NOT_UPGRADED;
+use node_api::members::MemberView;
 use node_api::pools::{Eviction, GuestView, InventoryView, PoolSignal, PoolView};
 use node_api::prices::PricedPool;
 use serde::Serialize;
@@ -195,6 +197,9 @@ pub async fn run(command: PoolCommand, context: &Context) -> Result<Exit, CliErr
                 Format::Table | Format::Wide => {
                     output.list(&by_class(&page.items, page.next_page_token.as_deref()), COLUMNS, "name")?;
                     mention_elastic(page.items.iter().map(|it| &it.pool).collect(), &client, context).await;
+                    if !own {
+                        mention_late_regions(&client, context).await;
+                    }
                 }
                 Format::Name => crate::output::print(
                     &page.items.iter().map(|pool| qualified_name(&pool.pool) + "\n").collect::<String>(),
@@ -257,6 +262,25 @@ async fn mention_elastic(mut pools: Vec<&PoolView>, client: &crate::Client, cont
     if !names.is_empty() {
         crate::pool_elastic::mention(&names, client, context).await;
     }
+}
+
+async fn mention_late_regions(client: &crate::Client, context: &Context) {
+    let Ok(members) = client.list_as::<MemberView>("/v1/members", Vec::new(), true).await else { return };
+
+    for region in late_regions(&members.items) {
+        context.output.say(format!("{region} {NOT_UPGRADED}; no task of this region is placed there until then"));
+    }
+}
+
+/// The regions that still run 0.5.0, if the node that lists `members` does not.
+fn late_regions(members: &[MemberView]) -> Vec<&str> {
+    let is_late = |member: &&MemberView| member.version.as_deref().is_some_and(|version| version.starts_with("0.5."));
+    let late: Vec<&MemberView> = members.iter().filter(is_late).collect();
+    if late.iter().any(|member| member.connection == "self") {
+        return Vec::new();
+    }
+
+    late.into_iter().map(|member| member.region.as_str()).collect()
 }
 
 /// The name that the other verbs take for a pool of this region, and `REGION/POOL` for any other.
@@ -402,6 +426,18 @@ pub(super) fn by_class(pools: &[PricedPool], next_page_token: Option<&str>) -> V
 mod tests {
     use super::*;
     use crate::tests::complete;
+
+    #[test]
+    fn only_an_upgraded_node_has_late_regions() {
+        let member = |region: &str, connection: &str, version: &str| -> MemberView {
+            complete(json!({ "region": region, "connection": connection, "version": version }))
+        };
+        let others = [member("late", "connected", "0.5.0+fa05151"), member("upgraded", "connected", "0.6.0")];
+        let seen_from = |version| [&[member("own", "self", version)][..], &others[..]].concat();
+
+        assert_eq!(late_regions(&seen_from("0.6.0")), ["late"]);
+        assert!(late_regions(&seen_from("0.5.0")).is_empty());
+    }
 
     #[test]
     fn the_price_shown_is_of_a_resource_that_the_pool_charges_for() {

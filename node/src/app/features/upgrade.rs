@@ -3,18 +3,19 @@
 
 use crate::app::App;
 use crate::app::placement::Placement;
-use consensus_core::negotiation::{Input, Message, duration_in_words};
+use consensus_core::negotiation::{Input, NOT_UPGRADED, duration_in_words};
 use consensus_raft::RegistryHandle;
 use consensus_registry::command::RING_VERSION_BASELINE;
 use cpi::ids::MemberId;
 use node_alerts::{Alerts, Fault};
 use node_mesh::MeshHandle;
-use node_migrate::boundary::{Boundary, cancelled_runs};
+use node_migrate::boundary::{Boundary, incarnation, orders};
 use node_telemetry::background;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch;
 
 /// The least time that the notices of one round get.
 const NOTICE_TIME_MIN: Duration = Duration::from_secs(2);
@@ -26,6 +27,8 @@ struct UpgradeWait {
     registry: RegistryHandle,
     alerts: Alerts,
     period: Duration,
+    /// The members that have restarted with 0.5.0 since this node started.
+    restarted: watch::Receiver<BTreeSet<MemberId>>,
 }
 
 pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
@@ -34,11 +37,12 @@ pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
 
     let Some(boundary) = Boundary::open(&app.records, &app.mesh)? else { return Ok(()) };
     let period = Duration::from_millis(app.config.negotiation.lease_renew_ms);
-    let cancel = follow_cancellations(app.mesh.clone(), app.placement()?);
-    background::spawn("late_cancellations", app.stop.clone().run_until_cancelled_owned(cancel));
+    let (restarts, restarted) = watch::channel(BTreeSet::new());
+    let read = read_late_frames(app.mesh.clone(), app.placement()?, restarts);
+    background::spawn("late_frames", app.stop.clone().run_until_cancelled_owned(read));
 
     let registry = app.registry.clone();
-    let wait = UpgradeWait { boundary, placement: app.placement()?, registry, alerts: app.get()?, period };
+    let wait = UpgradeWait { boundary, placement: app.placement()?, registry, alerts: app.get()?, period, restarted };
     background::every("upgrade_wait", period, &app.stop, wait, UpgradeWait::round);
     Ok(())
 }
@@ -60,9 +64,10 @@ async fn follow_releases(mesh: MeshHandle, placement: Arc<Placement>) {
     }
 }
 
-/// Passes on the cancellations of late members. The negotiator checks that the sender holds the task.
-async fn follow_cancellations(mesh: MeshHandle, placement: Arc<Placement>) {
+/// Notes the restarts of late members, and passes on their orders. The negotiator checks that the sender holds the task.
+async fn read_late_frames(mesh: MeshHandle, placement: Arc<Placement>, restarts: watch::Sender<BTreeSet<MemberId>>) {
     let mut frames = mesh.retired_frames();
+    let mut first_incarnations = BTreeMap::new();
     loop {
         let (from, frame) = match frames.recv().await {
             Ok(received) => received,
@@ -70,8 +75,12 @@ async fn follow_cancellations(mesh: MeshHandle, placement: Arc<Placement>) {
             Err(RecvError::Closed) => return,
         };
 
-        for run in cancelled_runs(&frame) {
-            let input = Input::Message { from, message: Message::Cancel(run) };
+        if incarnation(&frame).is_some_and(|current| *first_incarnations.entry(from).or_insert(current) != current) {
+            restarts.send_if_modified(|members| members.insert(from));
+        }
+
+        for message in orders(&frame) {
+            let input = Input::Message { from, message };
             if placement.negotiation.update(move |machine, now| machine.handle(now, input)).await.is_err() {
                 return;
             }
@@ -88,11 +97,13 @@ impl UpgradeWait {
             return Ok(());
         }
 
-        let cancelled = self.placement.negotiation.update(move |machine, now| machine.wait_for_members(now, &late));
-        let cancelled = cancelled.await?;
+        let restarted = self.restarted.borrow().clone();
+        let runs =
+            self.placement.negotiation.update(move |machine, now| machine.wait_for_members(now, &late, &restarted));
+        let runs = runs.await?;
 
         // A member that does not respond must not delay the next round, on which the leases of the others depend.
-        let notices = cancelled.iter().map(|(member, runs)| self.boundary.notify(*member, runs));
+        let notices = runs.iter().map(|(member, runs)| self.boundary.notify(*member, runs));
         let results = tokio::time::timeout(self.period.max(NOTICE_TIME_MIN), futures::future::join_all(notices)).await;
         for error in results.into_iter().flatten().filter_map(Result::err) {
             tracing::debug!(%error, "failed to notify a member that has yet to be upgraded; will retry");
@@ -121,7 +132,7 @@ impl UpgradeWait {
 
         let faults = late.iter().map(|member| {
             let region = self.placement.members.region(*member);
-            Fault::new(&region, format!("region {region} has yet to be upgraded; {consequence}"), next_step, Vec::new())
+            Fault::new(&region, format!("region {region} {NOT_UPGRADED}; {consequence}"), next_step, Vec::new())
         });
         self.alerts.observe("region_not_upgraded", (3 * self.period, Duration::ZERO), self.period, faults.collect());
     }

@@ -5,7 +5,8 @@ use super::Origin;
 use super::task::{Phase, Task};
 use crate::negotiation::amount::elapsed_in_words;
 use crate::negotiation::event::{Actor, EventKind};
-use crate::negotiation::message::{Attempt, Message};
+use crate::negotiation::late_members::NOT_UPGRADED;
+use crate::negotiation::message::{Adopt, Attempt, Message};
 use crate::negotiation::outage::{PlannedStop, outage_wait_ms, work_ms};
 use crate::negotiation::outbox::Outbox;
 use consensus_base::time::Now;
@@ -84,8 +85,8 @@ impl Origin {
         runs
     }
 
-    /// Waits for the runs of a provider that has yet to be upgraded. Returns those that are to be stopped.
-    pub(crate) fn wait_for_late(&mut self, now: Now, provider: MemberId, out: &mut Outbox) -> Vec<Attempt> {
+    /// Waits for the runs of a provider that has yet to be upgraded. Returns the orders to stop the cancelled ones.
+    pub(crate) fn wait_for_late(&mut self, now: Now, provider: MemberId, out: &mut Outbox) -> Vec<Adopt> {
         // No incarnation has this number, so the provider's first renewal ends the stop.
         let stop = PlannedStop { incarnation: u64::MAX, for_ms: self.config.provider.frozen_ms_max };
         self.provider_stops(now, provider, stop, out);
@@ -98,14 +99,17 @@ impl Origin {
 
             // A cancelled run is waited for too, because only its provider's report says what is owed for it.
             bound.lease_until = bound.lease_until.max(now.mono.plus_ms(self.config.lease_ttl_ms));
+            let fence = bound.fence;
             if is_stopping {
-                cancelled.push(Attempt { task: *id, fence: bound.fence });
+                cancelled.push(task.adoption(fence));
             }
 
-            if task.shown.replace(ReasonCode::PeerUnreachable) != Some(ReasonCode::PeerUnreachable) {
+            let code = if is_stopping { task.stop_reason().code } else { ReasonCode::PeerUnreachable };
+            if task.shown.replace(code) != Some(code) {
                 let region = self.directory.name(provider);
-                let detail = format!("{region} has yet to be upgraded; it keeps the run, and reports on it afterwards");
-                let reason = Some(Reason::new(ReasonCode::PeerUnreachable, detail));
+                let action = if is_stopping { "stops" } else { "keeps" };
+                let detail = format!("{region} {NOT_UPGRADED}; it {action} the run, and reports on it afterwards");
+                let reason = Some(Reason::new(code, detail));
                 let actor = Actor::Origin(self.me);
                 let state = task.state;
                 task.record_event(now, actor, EventKind::Waiting, state, reason, Some(provider), None, String::new());

@@ -160,6 +160,12 @@ impl Provider {
         }
     }
 
+    /// The runs whose renewal `holder` is asked for.
+    pub(crate) fn renewable_runs(&self, holder: MemberId) -> Vec<Attempt> {
+        let leased = self.accounts.get(&holder).into_iter().flat_map(|account| &account.leases);
+        leased.copied().filter(|run| !self.hosts.is_unreachable(run)).collect()
+    }
+
     /// The runs whose leases are extended through a planned stop, each with the end of its lease.
     pub fn extended_runs(&self, now: Now) -> Vec<(Attempt, Timestamp)> {
         let extended = self.leases.iter().filter(|(_, lease)| lease.extended_until > now.mono);

@@ -8,6 +8,7 @@ use crate::exit::{CliError, Exit};
 use crate::output::{ignore_closed_pipe, print_stream};
 use crate::reply::Reply;
 use crate::terminal::LogFilter;
+use consensus_core::negotiation::NOT_UPGRADED;
 use futures::StreamExt as _;
 use node_api::tasks::{LogEntry, LogEvent, LogRun};
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
@@ -58,7 +59,8 @@ pub(crate) async fn print_logs(
     limit: Option<Duration>,
 ) -> Result<(), CliError> {
     let mut printer = Printer::new(options, false, &task.line);
-    copy(task, options, limit, &mut printer).await?;
+    let (copied, ()) = tokio::join!(copy(task, options, limit, &mut printer), warn_of_late_provider(task));
+    copied?;
 
     // The log that explains such a failure is another task's.
     if !printer.has_printed
@@ -69,6 +71,16 @@ pub(crate) async fn print_logs(
         task.say(format!("{} {}", reason.sentence, reason.next_step));
     }
     Ok(())
+}
+
+/// The node has only an earlier copy, or none, of a log in a region that has yet to be upgraded.
+async fn warn_of_late_provider(task: &TaskClient<'_>) {
+    if let Ok(status) = task.status().await
+        && let Some(place) = &status.place
+        && status.reason.as_ref().is_some_and(|reason| reason.detail.contains(NOT_UPGRADED))
+    {
+        task.say(format!("warning: {} {NOT_UPGRADED}; new output stays there until then", place.region));
+    }
 }
 
 /// Follows both streams of a task that is being waited for, and ends their last lines. If the reader of standard output

@@ -2,7 +2,8 @@
 
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
-use consensus_core::negotiation::{TaskState, read_document};
+use consensus_base::release::Release;
+use consensus_core::negotiation::{NOT_UPGRADED, TaskState, read_document};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use node_api::alerts::AffectedTask;
@@ -11,6 +12,11 @@ use node_api::tasks::ReasonView;
 impl TaskService {
     pub(super) fn reaches(&self, member: MemberId) -> bool {
         member == self.parts.mesh.me() || self.parts.mesh.is_connected(member)
+    }
+
+    /// Whether `member` is connected with a release that exchanges no message about a task with this one.
+    fn is_late(&self, member: MemberId) -> bool {
+        self.parts.mesh.watch_greeted().borrow().get(&member).is_some_and(|release| *release < Release::BASELINE)
     }
 
     fn open_tasks(&self) -> impl Iterator<Item = TaskEntry> {
@@ -67,6 +73,11 @@ impl TaskService {
             None if !self.reaches(provider) => Reason::new(
                 ReasonCode::PeerUnreachable,
                 format!("{} is not connected", self.parts.members.region(provider)),
+            ),
+            // The negotiator records this only for the tasks that this node holds.
+            None if self.is_late(provider) => Reason::new(
+                ReasonCode::PeerUnreachable,
+                format!("{} {NOT_UPGRADED}", self.parts.members.region(provider)),
             ),
             _ => return None,
         };
