@@ -4,12 +4,12 @@
 //! announcing a planned stop to it, in the bytes of 0.5.0. That extends its leases and renews its wait for this node's
 //! runs. The negotiator waits in the same way for the members that [`Boundary::late_members`] names.
 //!
-//! No request of 0.5.0 is served here. Each gets the error in [`RETIRED`], which its CLI and its log show. Only two things
-//! are read from its frames:
+//! No request of 0.5.0 is served here. Each gets the error in [`RETIRED`], which its CLI and its log show. Only two
+//! things are read from its frames:
 //!
-//! - Who holds a run in this region, and whether the run is still wanted. An unwanted one would go on, unbilled, until the
-//!   holder's upgrade. This node asks the holder to renew its runs, and the response lists those that it has given up.
-//!   The request also keeps a cancelled task open there, so that its log and its last checkpoint are collected later.
+//! - Who holds a run in this region, and whether the run is still wanted. An unwanted one would go on, unbilled, until
+//!   the holder's upgrade. This node asks the holder to renew its runs, and the response lists those that it has given
+//!   up. The request also keeps a cancelled task open there, so that its log and last checkpoint are collected later.
 //! - Its incarnation, because it may be unable to resume its tasks after a restart.
 
 #[cfg(test)]
@@ -101,8 +101,8 @@ impl Boundary {
     }
 }
 
-/// A negotiation frame of 0.5.0 is this version, a list of encoded messages, an optional signature, and then its tags, if it
-/// has any. A message is this version, the number of its variant, and its fields.
+/// A negotiation frame of 0.5.0 is this version, a list of encoded messages, an optional signature, and then its tags,
+/// if it has any. A message is this version, the number of its variant, and its fields.
 const FRAME_VERSION: u8 = 3;
 const FRAME_BYTES_MAX: usize = 256 << 10;
 const RUNS_PER_FRAME: usize = 512;
@@ -150,7 +150,7 @@ fn renewal(runs: &[RunId]) -> Bytes {
     encoded(&(vec![message], UNSIGNED))
 }
 
-/// The adoptions and cancellations in a negotiation frame of 0.5.0. A run that the sender has given up counts as cancelled.
+/// The adoptions and cancellations in a negotiation frame of 0.5.0. A superseded run counts as cancelled.
 pub fn orders(frame: &[u8]) -> Vec<Message> {
     let messages: Vec<Bytes> = head(FRAME_VERSION, frame).unwrap_or_default();
     messages.iter().filter_map(|message| orders_in(message)).flatten().filter(Message::is_bounded).collect()

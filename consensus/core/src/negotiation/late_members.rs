@@ -6,7 +6,7 @@
 //! |---|---|
 //! | holder | replaces no run that the member provides |
 //! | provider | extends each lease that has a late custodian, except those of `must_stop` tasks |
-//! | custodian | neither adopts the member's tasks nor replaces it, but takes over the leases that it can no longer renew |
+//! | custodian | neither adopts the member's tasks nor replaces it, but takes over leases that it cannot renew |
 //!
 //! Nothing has to be undone when a member has been upgraded. Its first renewal ends the stop, as after any restart.
 
@@ -73,8 +73,8 @@ impl Negotiator {
     }
 }
 
-/// The lowest epoch of `member` above `held`. It moves a lease away from the holder, and is below the epoch with which the
-/// holder resumes the task. So the holder gets the lease back then, and keeps it if it has resumed the task already.
+/// The lowest epoch of `member` above `held`. It moves a lease away from the holder, but is below the epoch with which
+/// the holder resumes the task. So the holder gets the lease back then, and keeps it if it has resumed already.
 fn epoch_after(held: Epoch, member: MemberId) -> Epoch {
     Epoch { counter: held.counter.saturating_add(u64::from(member < held.member)), member }
 }

@@ -64,7 +64,7 @@ async fn follow_releases(mesh: MeshHandle, placement: Arc<Placement>) {
     }
 }
 
-/// Notes the restarts of late members, and passes on their orders. The negotiator checks that the sender holds the task.
+/// Notes the restarts of late members, and passes on their orders. The negotiator checks who holds the task.
 async fn read_late_frames(mesh: MeshHandle, placement: Arc<Placement>, restarts: watch::Sender<BTreeSet<MemberId>>) {
     let mut frames = mesh.retired_frames();
     let mut first_incarnations = BTreeMap::new();
