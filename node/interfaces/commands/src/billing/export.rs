@@ -56,7 +56,7 @@ pub(super) async fn export(client: &Client, format: ExportFormat) -> Result<(), 
                 ExportFormat::Json => {
                     format!(
                         "{}\n{}",
-                        if entry.entry.number > 1 { "," } else { "" },
+                        if entry.number > 1 { "," } else { "" },
                         terminal::json(&json!(entry).to_string())
                     )
                 }
