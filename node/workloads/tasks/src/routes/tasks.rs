@@ -3,14 +3,14 @@
 use super::documents::{DocumentBody, warnings_of};
 use crate::admission::Slot;
 use crate::service::inputs::{InputArtifact, named_inputs};
-use crate::service::{NewTask, ShownTotals, TaskError, TaskNotifier, TaskService};
+use crate::service::{NewTask, ShownTotals, TaskNotifier, TaskService};
 use crate::tickets::Tickets;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
 use node_api::access::{Owner, Permission, Rights};
-use node_api::page::{Page, PageQuery, PageRequest};
+use node_api::page::{PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::places::{DatumPlacesView, PlacesView};
 use node_api::tasks::table::{DIRTY_SUFFIX, GIT_COMMIT_HEADER};
