@@ -70,7 +70,7 @@ mod tests {
         }
         let messages = messages_from(rows);
 
-        assert_eq!(messages.len(), 1);
+        assert_eq!(messages.len(), 2);
         assert_eq!(messages[0].alert, Some(4));
         assert!(
             messages[0].text.starts_with("[Causeway text5] Alert 4 (text6), at text13: wrong passwords for ‹＠all›")

@@ -22,10 +22,14 @@ pub fn fields(object: Value) -> Fields {
     serde_json::from_value(object).unwrap()
 }
 
-/// The recorded rows of a JSON table. The first line of the file is a key, and the others begin with a version.
+/// The recorded rows of a JSON table, with those that releases added. A line is a key, or a version and a row.
 pub fn recorded(table: &str) -> Vec<Fields> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released/golden/rows/before-format-6");
-    let text = std::fs::read_to_string(folder.join(format!("{table}.txt"))).unwrap();
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released");
+    let file = format!("golden/rows/before-format-6/{table}.txt");
+    let mut text = std::fs::read_to_string(released.join(&file)).unwrap();
+    for release in std::fs::read_dir(released).unwrap() {
+        text += &std::fs::read_to_string(release.unwrap().path().join(&file)).unwrap_or_default();
+    }
 
     text.lines().skip(1).map(|line| serde_json::from_str(line.split_once(' ').unwrap().1).unwrap()).collect()
 }
