@@ -39,7 +39,7 @@ fn seeds() -> Vec<Vec<u8>> {
     };
     let save = |sender: &str, number: u64| deliver(sender, &format!(r#"{{"checkpoint":{number}}}"#));
     let output = |sender: &str| deliver(sender, r#"{"output":0}"#);
-    let manifest = Request::Manifest { digest: Chunk::of(CONTENTS[0]).digest, offset: 0, reads_version_2: false };
+    let manifest = Request::Manifest { digest: Chunk::of(CONTENTS[0]).digest, offset: 0 };
     let manifest = serde_json::to_string(&manifest).expect("plain values");
 
     let seeds = [

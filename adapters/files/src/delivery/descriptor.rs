@@ -1,4 +1,5 @@
-//! The file that stands for content in chunks: [`MAGIC`], a [`Header`] as one line of JSON, and a folder manifest.
+//! The file that stands for content in chunks: [`MAGIC`], a [`Header`] as one line of JSON, and a folder manifest of
+//! version 1.
 
 use super::invalid;
 use crate::folder::Hashing;
@@ -84,7 +85,7 @@ impl Descriptor {
         let length = file.get_ref().metadata()?.len();
         let mut bytes = Vec::with_capacity(length.min(MANIFEST_BYTES_MAX) as usize);
         file.take(MANIFEST_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-        Ok(Some(Self { header, manifest: FolderManifest::parse(bytes)? }))
+        Ok(Some(Self { header, manifest: FolderManifest::parse(bytes)?.to_version_2()? }))
     }
 
     /// Reads the files of a gang's ranks. `None` if they are archives.
@@ -110,7 +111,7 @@ impl Descriptor {
         let draft = path.with_extension("writing");
         let mut file = Hashing::new(File::create(&draft)?);
         file.write_all(&start)?;
-        file.write_all(self.manifest.as_bytes())?;
+        file.write_all(self.manifest.to_version_1()?.as_bytes())?;
         std::fs::rename(draft, path)?;
         Ok(file.finish())
     }

@@ -44,9 +44,6 @@ pub enum Request {
     Manifest {
         digest: ContentDigest,
         offset: usize,
-        /// A rank of 0.5.0 omits this, and gets version 1.
-        #[serde(default)]
-        reads_version_2: bool,
     },
     DownloadAddresses,
     /// Returns the content of the only chunk.
@@ -170,8 +167,7 @@ impl<'a> StoreClient<'a> {
     pub fn manifest(&self, digest: ContentDigest) -> io::Result<FolderManifest> {
         let mut bytes = Vec::new();
         loop {
-            let request = Request::Manifest { digest, offset: bytes.len(), reads_version_2: true };
-            let piece = self.call(&request, Vec::new())?.body;
+            let piece = self.call(&Request::Manifest { digest, offset: bytes.len() }, Vec::new())?.body;
             bytes.extend_from_slice(&piece);
             if piece.len() < MANIFEST_PIECE_BYTES {
                 return FolderManifest::parse(bytes);

@@ -102,8 +102,8 @@ impl FolderManifest {
     /// Appends an entry, which converts a manifest of version 1. After an error the manifest is unchanged.
     pub fn push(&mut self, entry: &Entry) -> io::Result<()> {
         if self.bytes.starts_with(version1::MAGIC) {
-            let mut converted = Self::default();
-            self.entries().chain([entry.clone()]).try_for_each(|entry| converted.push(&entry))?;
+            let mut converted = self.to_version_2()?;
+            converted.push(entry)?;
             *self = converted;
             return Ok(());
         }

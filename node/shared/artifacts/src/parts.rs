@@ -55,9 +55,8 @@ struct RunParts {
     pages: BTreeMap<ContentDigest, Label>,
     /// The chunks of the parts that are being sent. A rank may repeat an offer.
     offered: BTreeMap<Part, BTreeSet<Chunk>>,
-    /// The manifest that ranks are reading in pieces, by whether they read version 2. Its chunks are already shared with
-    /// the run.
-    open_manifests: BTreeMap<bool, (ContentDigest, Arc<FolderManifest>)>,
+    /// The manifest that ranks are reading in pieces. Its chunks are already shared with the run.
+    open_manifest: Option<(ContentDigest, Arc<FolderManifest>)>,
     /// The step folders that the ranks are to delete.
     deleted_steps: Vec<PathBuf>,
 }
@@ -169,9 +168,7 @@ impl RankService {
                     response.deleted_steps.clone_from(&lock(&parts).deleted_steps);
                 }
             }
-            Request::Manifest { digest, offset, reads_version_2 } => {
-                response.body = self.manifest_piece(&parts, &digest, offset, reads_version_2)?;
-            }
+            Request::Manifest { digest, offset } => response.body = self.manifest_piece(&parts, &digest, offset)?,
             Request::DownloadAddresses => {
                 response.addresses = addresses(run.download_addresses(&decode_chunks(body)?)?)
             }
@@ -251,35 +248,23 @@ impl RankService {
         Ok(())
     }
 
-    fn manifest_piece(
-        &self,
-        parts: &Mutex<RunParts>,
-        digest: &ContentDigest,
-        offset: usize,
-        reads_version_2: bool,
-    ) -> io::Result<Vec<u8>> {
+    fn manifest_piece(&self, parts: &Mutex<RunParts>, digest: &ContentDigest, offset: usize) -> io::Result<Vec<u8>> {
         let missing = || io::Error::new(io::ErrorKind::NotFound, format!("the run has no folder {digest}"));
         if !self.store.is_pinned_by(PinOwner::Run(self.key), digest) {
             return Err(missing());
         }
 
         // Sharing loads the whole layout, so doing it for each piece would be quadratic.
-        let open = lock(parts).open_manifests.get(&reads_version_2).cloned();
+        let open = lock(parts).open_manifest.clone();
         let manifest = match open {
             Some((known, manifest)) if offset > 0 && known == *digest => manifest,
-            _ => {
-                let stored = self.store.share_with_run(self.key, digest)?.ok_or_else(missing)?;
-                if reads_version_2 { stored } else { Arc::new(stored.to_version_1()?) }
-            }
+            _ => Arc::new(self.store.share_with_run(self.key, digest)?.ok_or_else(missing)?.to_version_1()?),
         };
 
         let rest = manifest.as_bytes().get(offset..).unwrap_or_default();
         let piece = rest[..rest.len().min(MANIFEST_PIECE_BYTES)].to_vec();
-        if piece.len() == MANIFEST_PIECE_BYTES {
-            lock(parts).open_manifests.insert(reads_version_2, (*digest, manifest));
-        } else {
-            lock(parts).open_manifests.remove(&reads_version_2);
-        }
+        let has_more = piece.len() == MANIFEST_PIECE_BYTES;
+        lock(parts).open_manifest = has_more.then_some((*digest, manifest));
         Ok(piece)
     }
 }

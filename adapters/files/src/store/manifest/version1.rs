@@ -1,4 +1,7 @@
-//! Version 1 of the folder manifest. Releases up to 0.5.0 stored it, and their ranks write it and read no other.
+//! Version 1 of the folder manifest, which releases up to 0.5.0 stored.
+//!
+//! It is also what ranks and their node exchange. Any worker, runner, plugin or node on that way may run 0.5.0, which reads
+//! no other, and they are upgraded in any order.
 //!
 //! ```text
 //! manifest  "\0CWTREE1", entries
@@ -38,7 +41,15 @@ pub(super) fn decode(decoder: &mut Decoder<'_>) -> Option<Entry> {
 }
 
 impl FolderManifest {
-    /// The same folder for a rank of 0.5.0 to restore. Never store the result: it may have another name and tar stream.
+    /// The same folder as it is stored and sent to other regions.
+    pub(crate) fn to_version_2(&self) -> io::Result<Self> {
+        let mut converted = Self::default();
+        converted.reserve(self.bytes.len());
+        self.entries().try_for_each(|entry| converted.push(&entry))?;
+        Ok(converted)
+    }
+
+    /// The same folder on its way to or from a rank. It may have another name and tar stream.
     pub fn to_version_1(&self) -> io::Result<Self> {
         let mut bytes = Vec::with_capacity(self.bytes.len());
         bytes.extend_from_slice(MAGIC);

@@ -39,7 +39,7 @@ fn a_ranks_last_two_parts_survive_a_restart_and_go_with_their_run() {
 }
 
 #[test]
-fn a_rank_gets_a_manifest_in_the_version_that_it_reads() {
+fn a_rank_gets_the_manifest_that_every_release_reads() {
     let folder = tempfile::tempdir().unwrap();
     let store = ArtifactStore::open(folder.path().join("artifacts"), &folder.path().join("key"), 0).unwrap();
 
@@ -48,13 +48,9 @@ fn a_rank_gets_a_manifest_in_the_version_that_it_reads() {
     let (digest, _) = store.run_store(run(1)).commit_folder(&manifest, Naming::Manifest).unwrap();
     store.pin(PinOwner::Run(run(1)), [digest], []).unwrap();
 
-    let of_0_5 = json!({ "digest": digest, "offset": 0 });
-    let current = json!({ "digest": digest, "offset": 0, "reads_version_2": true });
-    for (request, magic) in [(of_0_5, b"\0CWTREE1"), (current, b"\0CWTREE2")] {
-        let head = json!({ "manifest": request }).to_string().into_bytes();
-        let body = store.link_for(run(1)).call(StoreMessage { head, body: Vec::new() }).unwrap().body;
+    let head = json!({ "manifest": { "digest": digest, "offset": 0 } }).to_string().into_bytes();
+    let body = store.link_for(run(1)).call(StoreMessage { head, body: Vec::new() }).unwrap().body;
 
-        assert!(body.starts_with(magic), "{request}");
-        assert!(FolderManifest::parse(body).unwrap().entries().eq(manifest.entries()));
-    }
+    assert!(body.starts_with(b"\0CWTREE1"));
+    assert!(FolderManifest::parse(body).unwrap().entries().eq(manifest.entries()));
 }
