@@ -205,7 +205,10 @@ pub struct SubmitRequest {
     #[prost(string, optional, tag = "6")]
     pub image: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(map = "string, string", tag = "7")]
-    pub env: ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub env: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(message, repeated, tag = "8")]
     pub inputs: ::prost::alloc::vec::Vec<Input>,
     #[prost(message, repeated, tag = "9")]
@@ -821,9 +824,15 @@ impl PowerAction {
 }
 /// Generated client implementations.
 pub mod adapter_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct AdapterClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -843,16 +852,22 @@ pub mod adapter_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> AdapterClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> AdapterClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             AdapterClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -895,11 +910,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Handshake");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Handshake",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Handshake"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Handshake"));
             self.inner.unary(req, path, codec).await
         }
         /// Passes the configuration and the pools, and opens the backend. Called once per process, after Handshake.
@@ -910,11 +932,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Configure");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Configure",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Configure"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Configure"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the backend's kind, version and capabilities.
@@ -925,11 +954,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Describe");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Describe",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Describe"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Describe"));
             self.inner.unary(req, path, codec).await
         }
         /// Reports whether the backend can start runs. Must respond within a second.
@@ -940,11 +976,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Health");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Health",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Health"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Health"));
             self.inner.unary(req, path, codec).await
         }
         /// Lists the backend's pools, configured or discovered.
@@ -955,11 +998,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/ListPools");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/ListPools",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "ListPools"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "ListPools"));
             self.inner.unary(req, path, codec).await
         }
         /// Starts a run, or returns the existing run with this key: the key is the idempotency key.
@@ -970,11 +1020,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Submit");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Submit",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Submit"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Submit"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns a run's status. `run` is absent if no run has this key.
@@ -985,26 +1042,43 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/GetRun");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/GetRun",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "GetRun"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "GetRun"));
             self.inner.unary(req, path, codec).await
         }
         /// Lists all known runs, including ended ones. The node uses this to re-attach to them.
         pub async fn list_runs(
             &mut self,
             request: impl tonic::IntoRequest<super::ListRunsRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::RunStatus>>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::RunStatus>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/ListRuns");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/ListRuns",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "ListRuns"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "ListRuns"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Streams subsequent changes of all runs. Events may be late, duplicated or reordered; GetRun is authoritative. The
@@ -1012,15 +1086,25 @@ pub mod adapter_client {
         pub async fn watch_runs(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchRunsRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::RunStatus>>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::RunStatus>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/WatchRuns");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/WatchRuns",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "WatchRuns"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "WatchRuns"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Reads a chunk of a run's log.
@@ -1031,11 +1115,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/ReadLog");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/ReadLog",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "ReadLog"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "ReadLog"));
             self.inner.unary(req, path, codec).await
         }
         /// Extends a run's lease, and resumes the run if it is frozen.
@@ -1046,11 +1137,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Renew");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Renew",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Renew"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Renew"));
             self.inner.unary(req, path, codec).await
         }
         /// Terminates a run and everything that it started. Idempotent.
@@ -1061,11 +1159,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Cancel");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Cancel",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Cancel"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Cancel"));
             self.inner.unary(req, path, codec).await
         }
         /// Deletes the state of an ended run. Idempotent.
@@ -1076,42 +1181,68 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Remove");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Remove",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Remove"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Remove"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns why an accepted run has not started, if the platform reports a reason.
         pub async fn get_waiting(
             &mut self,
             request: impl tonic::IntoRequest<super::RunKey>,
-        ) -> std::result::Result<tonic::Response<super::GetWaitingReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::GetWaitingReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/GetWaiting");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/GetWaiting",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "GetWaiting"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "GetWaiting"));
             self.inner.unary(req, path, codec).await
         }
         /// Streams all servers and volumes, then `synced`, then (with `follow`) each change.
         pub async fn inventory(
             &mut self,
             request: impl tonic::IntoRequest<super::InventoryRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::InventoryEvent>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::InventoryEvent>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Inventory");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Inventory",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Inventory"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Inventory"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Reserves capacity on the platform for a run. Repeating the call extends the reservation.
@@ -1122,11 +1253,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Reserve");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Reserve",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Reserve"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Reserve"));
             self.inner.unary(req, path, codec).await
         }
         /// Releases a reservation. Idempotent.
@@ -1137,11 +1275,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Unreserve");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Unreserve",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Unreserve"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Unreserve"));
             self.inner.unary(req, path, codec).await
         }
         /// Creates a resource, or returns the existing one with this tag.
@@ -1152,11 +1297,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Provision");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Provision",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Provision"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Provision"));
             self.inner.unary(req, path, codec).await
         }
         /// Resizes a resource. The platform may round the size up. A reply that is not pending, and has at least the requested
@@ -1169,11 +1321,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Modify");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Modify",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Modify"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Modify"));
             self.inner.unary(req, path, codec).await
         }
         /// Starts, stops or restarts a resource.
@@ -1184,11 +1343,18 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Power");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Power",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Power"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Power"));
             self.inner.unary(req, path, codec).await
         }
         /// Deletes a resource. Idempotent.
@@ -1199,33 +1365,56 @@ pub mod adapter_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/Release");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/Release",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Release"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "Release"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns a resource's status. `resource` is absent if no resource has this tag.
         pub async fn get_resource(
             &mut self,
             request: impl tonic::IntoRequest<super::ResourceTag>,
-        ) -> std::result::Result<tonic::Response<super::GetResourceReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::GetResourceReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Adapter/GetResource");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Adapter/GetResource",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "GetResource"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Adapter", "GetResource"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod adapter_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AdapterServer.
     #[async_trait]
@@ -1266,7 +1455,9 @@ pub mod adapter_server {
             request: tonic::Request<super::RunKey>,
         ) -> std::result::Result<tonic::Response<super::GetRunReply>, tonic::Status>;
         /// Server streaming response type for the ListRuns method.
-        type ListRunsStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::RunStatus, tonic::Status>>
+        type ListRunsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::RunStatus, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// Lists all known runs, including ended ones. The node uses this to re-attach to them.
@@ -1275,7 +1466,9 @@ pub mod adapter_server {
             request: tonic::Request<super::ListRunsRequest>,
         ) -> std::result::Result<tonic::Response<Self::ListRunsStream>, tonic::Status>;
         /// Server streaming response type for the WatchRuns method.
-        type WatchRunsStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::RunStatus, tonic::Status>>
+        type WatchRunsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::RunStatus, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// Streams subsequent changes of all runs. Events may be late, duplicated or reordered; GetRun is authoritative. The
@@ -1310,7 +1503,9 @@ pub mod adapter_server {
             request: tonic::Request<super::RunKey>,
         ) -> std::result::Result<tonic::Response<super::GetWaitingReply>, tonic::Status>;
         /// Server streaming response type for the Inventory method.
-        type InventoryStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::InventoryEvent, tonic::Status>>
+        type InventoryStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::InventoryEvent, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// Streams all servers and volumes, then `synced`, then (with `follow`) each change.
@@ -1354,7 +1549,10 @@ pub mod adapter_server {
         async fn get_resource(
             &self,
             request: tonic::Request<super::ResourceTag>,
-        ) -> std::result::Result<tonic::Response<super::GetResourceReply>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::GetResourceReply>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct AdapterServer<T> {
@@ -1377,7 +1575,10 @@ pub mod adapter_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1421,7 +1622,10 @@ pub mod adapter_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -1429,12 +1633,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Handshake" => {
                     #[allow(non_camel_case_types)]
                     struct HandshakeSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::HandshakeRequest> for HandshakeSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::HandshakeRequest>
+                    for HandshakeSvc<T> {
                         type Response = super::HandshakeReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::HandshakeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HandshakeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::handshake(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::handshake(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1447,8 +1660,14 @@ pub mod adapter_server {
                         let method = HandshakeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1457,12 +1676,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Configure" => {
                     #[allow(non_camel_case_types)]
                     struct ConfigureSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::ConfigureRequest> for ConfigureSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::ConfigureRequest>
+                    for ConfigureSvc<T> {
                         type Response = super::ConfigureReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ConfigureRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfigureRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::configure(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::configure(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1475,8 +1703,14 @@ pub mod adapter_server {
                         let method = ConfigureSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1485,12 +1719,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Describe" => {
                     #[allow(non_camel_case_types)]
                     struct DescribeSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::DescribeRequest> for DescribeSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::DescribeRequest>
+                    for DescribeSvc<T> {
                         type Response = super::Description;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::DescribeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::describe(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::describe(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1503,8 +1746,14 @@ pub mod adapter_server {
                         let method = DescribeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1513,12 +1762,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Health" => {
                     #[allow(non_camel_case_types)]
                     struct HealthSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::HealthRequest> for HealthSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::HealthRequest>
+                    for HealthSvc<T> {
                         type Response = super::HealthReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::HealthRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HealthRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::health(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::health(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1531,8 +1789,14 @@ pub mod adapter_server {
                         let method = HealthSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1541,12 +1805,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/ListPools" => {
                     #[allow(non_camel_case_types)]
                     struct ListPoolsSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::ListPoolsRequest> for ListPoolsSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::ListPoolsRequest>
+                    for ListPoolsSvc<T> {
                         type Response = super::ListPoolsReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ListPoolsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListPoolsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::list_pools(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::list_pools(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1559,8 +1832,14 @@ pub mod adapter_server {
                         let method = ListPoolsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1569,12 +1848,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Submit" => {
                     #[allow(non_camel_case_types)]
                     struct SubmitSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::SubmitRequest> for SubmitSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::SubmitRequest>
+                    for SubmitSvc<T> {
                         type Response = super::RunStatus;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SubmitRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SubmitRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::submit(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::submit(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1587,8 +1875,14 @@ pub mod adapter_server {
                         let method = SubmitSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1597,12 +1891,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/GetRun" => {
                     #[allow(non_camel_case_types)]
                     struct GetRunSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::RunKey> for GetRunSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::RunKey>
+                    for GetRunSvc<T> {
                         type Response = super::GetRunReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RunKey>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RunKey>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::get_run(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::get_run(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1615,8 +1918,14 @@ pub mod adapter_server {
                         let method = GetRunSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1625,13 +1934,24 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/ListRuns" => {
                     #[allow(non_camel_case_types)]
                     struct ListRunsSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::ServerStreamingService<super::ListRunsRequest> for ListRunsSvc<T> {
+                    impl<
+                        T: Adapter,
+                    > tonic::server::ServerStreamingService<super::ListRunsRequest>
+                    for ListRunsSvc<T> {
                         type Response = super::RunStatus;
                         type ResponseStream = T::ListRunsStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ListRunsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRunsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::list_runs(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::list_runs(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1644,8 +1964,14 @@ pub mod adapter_server {
                         let method = ListRunsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
@@ -1654,13 +1980,24 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/WatchRuns" => {
                     #[allow(non_camel_case_types)]
                     struct WatchRunsSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::ServerStreamingService<super::WatchRunsRequest> for WatchRunsSvc<T> {
+                    impl<
+                        T: Adapter,
+                    > tonic::server::ServerStreamingService<super::WatchRunsRequest>
+                    for WatchRunsSvc<T> {
                         type Response = super::RunStatus;
                         type ResponseStream = T::WatchRunsStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::WatchRunsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchRunsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::watch_runs(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::watch_runs(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1673,8 +2010,14 @@ pub mod adapter_server {
                         let method = WatchRunsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
@@ -1683,12 +2026,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/ReadLog" => {
                     #[allow(non_camel_case_types)]
                     struct ReadLogSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::ReadLogRequest> for ReadLogSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::ReadLogRequest>
+                    for ReadLogSvc<T> {
                         type Response = super::LogChunk;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ReadLogRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadLogRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::read_log(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::read_log(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1701,8 +2053,14 @@ pub mod adapter_server {
                         let method = ReadLogSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1711,12 +2069,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Renew" => {
                     #[allow(non_camel_case_types)]
                     struct RenewSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::RenewRequest> for RenewSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::RenewRequest>
+                    for RenewSvc<T> {
                         type Response = super::Done;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RenewRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RenewRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::renew(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::renew(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1729,8 +2096,14 @@ pub mod adapter_server {
                         let method = RenewSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1739,12 +2112,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Cancel" => {
                     #[allow(non_camel_case_types)]
                     struct CancelSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::CancelRequest> for CancelSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::CancelRequest>
+                    for CancelSvc<T> {
                         type Response = super::Done;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::CancelRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::cancel(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::cancel(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1757,8 +2139,14 @@ pub mod adapter_server {
                         let method = CancelSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1767,12 +2155,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Remove" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::RunKey> for RemoveSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::RunKey>
+                    for RemoveSvc<T> {
                         type Response = super::Done;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RunKey>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RunKey>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::remove(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::remove(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1785,8 +2182,14 @@ pub mod adapter_server {
                         let method = RemoveSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1795,12 +2198,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/GetWaiting" => {
                     #[allow(non_camel_case_types)]
                     struct GetWaitingSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::RunKey> for GetWaitingSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::RunKey>
+                    for GetWaitingSvc<T> {
                         type Response = super::GetWaitingReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RunKey>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RunKey>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::get_waiting(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::get_waiting(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1813,8 +2225,14 @@ pub mod adapter_server {
                         let method = GetWaitingSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1823,13 +2241,24 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Inventory" => {
                     #[allow(non_camel_case_types)]
                     struct InventorySvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::ServerStreamingService<super::InventoryRequest> for InventorySvc<T> {
+                    impl<
+                        T: Adapter,
+                    > tonic::server::ServerStreamingService<super::InventoryRequest>
+                    for InventorySvc<T> {
                         type Response = super::InventoryEvent;
                         type ResponseStream = T::InventoryStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::InventoryRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::InventoryRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::inventory(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::inventory(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1842,8 +2271,14 @@ pub mod adapter_server {
                         let method = InventorySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
@@ -1852,12 +2287,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Reserve" => {
                     #[allow(non_camel_case_types)]
                     struct ReserveSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::ReserveRequest> for ReserveSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::ReserveRequest>
+                    for ReserveSvc<T> {
                         type Response = super::Reservation;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ReserveRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReserveRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::reserve(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::reserve(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1870,8 +2314,14 @@ pub mod adapter_server {
                         let method = ReserveSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1880,12 +2330,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Unreserve" => {
                     #[allow(non_camel_case_types)]
                     struct UnreserveSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::RunKey> for UnreserveSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::RunKey>
+                    for UnreserveSvc<T> {
                         type Response = super::Done;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RunKey>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RunKey>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::unreserve(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::unreserve(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1898,8 +2357,14 @@ pub mod adapter_server {
                         let method = UnreserveSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1908,12 +2373,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Provision" => {
                     #[allow(non_camel_case_types)]
                     struct ProvisionSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::ProvisionRequest> for ProvisionSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::ProvisionRequest>
+                    for ProvisionSvc<T> {
                         type Response = super::Resource;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ProvisionRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ProvisionRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::provision(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::provision(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1926,8 +2400,14 @@ pub mod adapter_server {
                         let method = ProvisionSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1936,12 +2416,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Modify" => {
                     #[allow(non_camel_case_types)]
                     struct ModifySvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::ModifyRequest> for ModifySvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::ModifyRequest>
+                    for ModifySvc<T> {
                         type Response = super::Resource;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ModifyRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ModifyRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::modify(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::modify(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1954,8 +2443,14 @@ pub mod adapter_server {
                         let method = ModifySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1964,12 +2459,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Power" => {
                     #[allow(non_camel_case_types)]
                     struct PowerSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::PowerRequest> for PowerSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::PowerRequest>
+                    for PowerSvc<T> {
                         type Response = super::Resource;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::PowerRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PowerRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::power(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::power(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1982,8 +2486,14 @@ pub mod adapter_server {
                         let method = PowerSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1992,12 +2502,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/Release" => {
                     #[allow(non_camel_case_types)]
                     struct ReleaseSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::ResourceTag> for ReleaseSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::ResourceTag>
+                    for ReleaseSvc<T> {
                         type Response = super::Resource;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ResourceTag>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ResourceTag>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::release(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::release(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2010,8 +2529,14 @@ pub mod adapter_server {
                         let method = ReleaseSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -2020,12 +2545,21 @@ pub mod adapter_server {
                 "/causeway.adapter.v1.Adapter/GetResource" => {
                     #[allow(non_camel_case_types)]
                     struct GetResourceSvc<T: Adapter>(pub Arc<T>);
-                    impl<T: Adapter> tonic::server::UnaryService<super::ResourceTag> for GetResourceSvc<T> {
+                    impl<T: Adapter> tonic::server::UnaryService<super::ResourceTag>
+                    for GetResourceSvc<T> {
                         type Response = super::GetResourceReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ResourceTag>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ResourceTag>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Adapter>::get_resource(&inner, request).await };
+                            let fut = async move {
+                                <T as Adapter>::get_resource(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2038,20 +2572,38 @@ pub mod adapter_server {
                         let method = GetResourceSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2196,9 +2748,15 @@ impl HostSeverity {
 }
 /// Generated client implementations.
 pub mod host_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct HostClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2218,16 +2776,22 @@ pub mod host_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> HostClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> HostClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             HostClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2270,11 +2834,18 @@ pub mod host_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Host/CheckHost");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Host/CheckHost",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Host", "CheckHost"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Host", "CheckHost"));
             self.inner.unary(req, path, codec).await
         }
         /// For a backend with the job feature 2097152, which gets each rank of a gang as a run of its own. A run whose `env`
@@ -2286,11 +2857,18 @@ pub mod host_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Host/Barrier");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Host/Barrier",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Host", "Barrier"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Host", "Barrier"));
             self.inner.unary(req, path, codec).await
         }
         /// For the same backends. The node combines the ranks' checkpoints when none is behind.
@@ -2301,11 +2879,20 @@ pub mod host_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Host/GetRankCheckpoint");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Host/GetRankCheckpoint",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Host", "GetRankCheckpoint"));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("causeway.adapter.v1.Host", "GetRankCheckpoint"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// `Adapter.Renew` for up to 1024 runs. After UNIMPLEMENTED, the node renews them one by one.
@@ -2316,18 +2903,31 @@ pub mod host_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Host/RenewRuns");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Host/RenewRuns",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Host", "RenewRuns"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Host", "RenewRuns"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod host_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with HostServer.
     #[async_trait]
@@ -2375,7 +2975,10 @@ pub mod host_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2419,7 +3022,10 @@ pub mod host_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -2427,12 +3033,21 @@ pub mod host_server {
                 "/causeway.adapter.v1.Host/CheckHost" => {
                     #[allow(non_camel_case_types)]
                     struct CheckHostSvc<T: Host>(pub Arc<T>);
-                    impl<T: Host> tonic::server::UnaryService<super::HostRequest> for CheckHostSvc<T> {
+                    impl<T: Host> tonic::server::UnaryService<super::HostRequest>
+                    for CheckHostSvc<T> {
                         type Response = super::HostReport;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::HostRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HostRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Host>::check_host(&inner, request).await };
+                            let fut = async move {
+                                <T as Host>::check_host(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2445,8 +3060,14 @@ pub mod host_server {
                         let method = CheckHostSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -2455,12 +3076,21 @@ pub mod host_server {
                 "/causeway.adapter.v1.Host/Barrier" => {
                     #[allow(non_camel_case_types)]
                     struct BarrierSvc<T: Host>(pub Arc<T>);
-                    impl<T: Host> tonic::server::UnaryService<super::BarrierRequest> for BarrierSvc<T> {
+                    impl<T: Host> tonic::server::UnaryService<super::BarrierRequest>
+                    for BarrierSvc<T> {
                         type Response = super::BarrierReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::BarrierRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BarrierRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Host>::barrier(&inner, request).await };
+                            let fut = async move {
+                                <T as Host>::barrier(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2473,8 +3103,14 @@ pub mod host_server {
                         let method = BarrierSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -2483,12 +3119,21 @@ pub mod host_server {
                 "/causeway.adapter.v1.Host/GetRankCheckpoint" => {
                     #[allow(non_camel_case_types)]
                     struct GetRankCheckpointSvc<T: Host>(pub Arc<T>);
-                    impl<T: Host> tonic::server::UnaryService<super::RunKey> for GetRankCheckpointSvc<T> {
+                    impl<T: Host> tonic::server::UnaryService<super::RunKey>
+                    for GetRankCheckpointSvc<T> {
                         type Response = super::RankCheckpoint;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RunKey>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RunKey>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Host>::get_rank_checkpoint(&inner, request).await };
+                            let fut = async move {
+                                <T as Host>::get_rank_checkpoint(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2501,8 +3146,14 @@ pub mod host_server {
                         let method = GetRankCheckpointSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -2511,12 +3162,21 @@ pub mod host_server {
                 "/causeway.adapter.v1.Host/RenewRuns" => {
                     #[allow(non_camel_case_types)]
                     struct RenewRunsSvc<T: Host>(pub Arc<T>);
-                    impl<T: Host> tonic::server::UnaryService<super::RenewRunsRequest> for RenewRunsSvc<T> {
+                    impl<T: Host> tonic::server::UnaryService<super::RenewRunsRequest>
+                    for RenewRunsSvc<T> {
                         type Response = super::RenewRunsReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RenewRunsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RenewRunsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Host>::renew_runs(&inner, request).await };
+                            let fut = async move {
+                                <T as Host>::renew_runs(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2529,20 +3189,38 @@ pub mod host_server {
                         let method = RenewRunsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2585,9 +3263,15 @@ pub struct ChecksReport {
 }
 /// Generated client implementations.
 pub mod checks_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct ChecksClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2607,16 +3291,22 @@ pub mod checks_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> ChecksClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ChecksClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ChecksClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2659,18 +3349,31 @@ pub mod checks_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Checks/GetChecks");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Checks/GetChecks",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Checks", "GetChecks"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Checks", "GetChecks"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod checks_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ChecksServer.
     #[async_trait]
@@ -2702,7 +3405,10 @@ pub mod checks_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2746,7 +3452,10 @@ pub mod checks_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -2754,12 +3463,21 @@ pub mod checks_server {
                 "/causeway.adapter.v1.Checks/GetChecks" => {
                     #[allow(non_camel_case_types)]
                     struct GetChecksSvc<T: Checks>(pub Arc<T>);
-                    impl<T: Checks> tonic::server::UnaryService<super::ChecksRequest> for GetChecksSvc<T> {
+                    impl<T: Checks> tonic::server::UnaryService<super::ChecksRequest>
+                    for GetChecksSvc<T> {
                         type Response = super::ChecksReport;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ChecksRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChecksRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Checks>::get_checks(&inner, request).await };
+                            let fut = async move {
+                                <T as Checks>::get_checks(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2772,20 +3490,38 @@ pub mod checks_server {
                         let method = GetChecksSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2822,9 +3558,15 @@ pub struct StoreFrame {
 }
 /// Generated client implementations.
 pub mod chunks_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct ChunksClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2844,16 +3586,22 @@ pub mod chunks_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> ChunksClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ChunksClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ChunksClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2893,28 +3641,46 @@ pub mod chunks_client {
         pub async fn transfer_chunks(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::StoreFrame>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::StoreFrame>>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::StoreFrame>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Chunks/TransferChunks");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Chunks/TransferChunks",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Chunks", "TransferChunks"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Chunks", "TransferChunks"));
             self.inner.streaming(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod chunks_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ChunksServer.
     #[async_trait]
     pub trait Chunks: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the TransferChunks method.
-        type TransferChunksStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::StoreFrame, tonic::Status>>
+        type TransferChunksStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::StoreFrame, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// The node's first frame has `key`, and names the transfer in `head`. The worker then sends requests, several at a
@@ -2922,7 +3688,10 @@ pub mod chunks_server {
         async fn transfer_chunks(
             &self,
             request: tonic::Request<tonic::Streaming<super::StoreFrame>>,
-        ) -> std::result::Result<tonic::Response<Self::TransferChunksStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::TransferChunksStream>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct ChunksServer<T> {
@@ -2945,7 +3714,10 @@ pub mod chunks_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2989,7 +3761,10 @@ pub mod chunks_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -2997,16 +3772,22 @@ pub mod chunks_server {
                 "/causeway.adapter.v1.Chunks/TransferChunks" => {
                     #[allow(non_camel_case_types)]
                     struct TransferChunksSvc<T: Chunks>(pub Arc<T>);
-                    impl<T: Chunks> tonic::server::StreamingService<super::StoreFrame> for TransferChunksSvc<T> {
+                    impl<T: Chunks> tonic::server::StreamingService<super::StoreFrame>
+                    for TransferChunksSvc<T> {
                         type Response = super::StoreFrame;
                         type ResponseStream = T::TransferChunksStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::StoreFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Chunks>::transfer_chunks(&inner, request).await };
+                            let fut = async move {
+                                <T as Chunks>::transfer_chunks(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3019,20 +3800,38 @@ pub mod chunks_server {
                         let method = TransferChunksSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -3064,9 +3863,15 @@ pub struct DictionaryRelease {
 pub struct DictionaryReply {}
 /// Generated client implementations.
 pub mod dictionaries_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct DictionariesClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3086,16 +3891,22 @@ pub mod dictionaries_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> DictionariesClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> DictionariesClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             DictionariesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3134,22 +3945,40 @@ pub mod dictionaries_client {
         pub async fn set_dictionary(
             &mut self,
             request: impl tonic::IntoRequest<super::DictionaryRelease>,
-        ) -> std::result::Result<tonic::Response<super::DictionaryReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::DictionaryReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Dictionaries/SetDictionary");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Dictionaries/SetDictionary",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Dictionaries", "SetDictionary"));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("causeway.adapter.v1.Dictionaries", "SetDictionary"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod dictionaries_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with DictionariesServer.
     #[async_trait]
@@ -3181,7 +4010,10 @@ pub mod dictionaries_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -3225,7 +4057,10 @@ pub mod dictionaries_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -3233,12 +4068,23 @@ pub mod dictionaries_server {
                 "/causeway.adapter.v1.Dictionaries/SetDictionary" => {
                     #[allow(non_camel_case_types)]
                     struct SetDictionarySvc<T: Dictionaries>(pub Arc<T>);
-                    impl<T: Dictionaries> tonic::server::UnaryService<super::DictionaryRelease> for SetDictionarySvc<T> {
+                    impl<
+                        T: Dictionaries,
+                    > tonic::server::UnaryService<super::DictionaryRelease>
+                    for SetDictionarySvc<T> {
                         type Response = super::DictionaryReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::DictionaryRelease>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DictionaryRelease>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Dictionaries>::set_dictionary(&inner, request).await };
+                            let fut = async move {
+                                <T as Dictionaries>::set_dictionary(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3251,20 +4097,38 @@ pub mod dictionaries_server {
                         let method = SetDictionarySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -3306,9 +4170,15 @@ pub struct ExportPiece {
 }
 /// Generated client implementations.
 pub mod exports_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct ExportsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3328,16 +4198,22 @@ pub mod exports_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> ExportsClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ExportsClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ExportsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3380,18 +4256,31 @@ pub mod exports_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Exports/ExportVolume");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Exports/ExportVolume",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Exports", "ExportVolume"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Exports", "ExportVolume"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod exports_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ExportsServer.
     #[async_trait]
@@ -3423,7 +4312,10 @@ pub mod exports_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -3467,7 +4359,10 @@ pub mod exports_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -3475,12 +4370,21 @@ pub mod exports_server {
                 "/causeway.adapter.v1.Exports/ExportVolume" => {
                     #[allow(non_camel_case_types)]
                     struct ExportVolumeSvc<T: Exports>(pub Arc<T>);
-                    impl<T: Exports> tonic::server::UnaryService<super::ExportRequest> for ExportVolumeSvc<T> {
+                    impl<T: Exports> tonic::server::UnaryService<super::ExportRequest>
+                    for ExportVolumeSvc<T> {
                         type Response = super::ExportPiece;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ExportRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Exports>::export_volume(&inner, request).await };
+                            let fut = async move {
+                                <T as Exports>::export_volume(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3493,20 +4397,38 @@ pub mod exports_server {
                         let method = ExportVolumeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -3542,9 +4464,15 @@ pub struct Announcement {
 pub struct AnnounceReply {}
 /// Generated client implementations.
 pub mod failover_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct FailoverClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3564,16 +4492,22 @@ pub mod failover_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> FailoverClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> FailoverClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             FailoverClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3617,18 +4551,31 @@ pub mod failover_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Failover/Announce");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Failover/Announce",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Failover", "Announce"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Failover", "Announce"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod failover_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with FailoverServer.
     #[async_trait]
@@ -3661,7 +4608,10 @@ pub mod failover_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -3705,7 +4655,10 @@ pub mod failover_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -3713,12 +4666,21 @@ pub mod failover_server {
                 "/causeway.adapter.v1.Failover/Announce" => {
                     #[allow(non_camel_case_types)]
                     struct AnnounceSvc<T: Failover>(pub Arc<T>);
-                    impl<T: Failover> tonic::server::UnaryService<super::Announcement> for AnnounceSvc<T> {
+                    impl<T: Failover> tonic::server::UnaryService<super::Announcement>
+                    for AnnounceSvc<T> {
                         type Response = super::AnnounceReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::Announcement>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Announcement>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Failover>::announce(&inner, request).await };
+                            let fut = async move {
+                                <T as Failover>::announce(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3731,20 +4693,38 @@ pub mod failover_server {
                         let method = AnnounceSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -3798,9 +4778,15 @@ pub struct HoldFolderReply {
 }
 /// Generated client implementations.
 pub mod folders_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct FoldersClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3820,16 +4806,22 @@ pub mod folders_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> FoldersClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> FoldersClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             FoldersClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3869,22 +4861,38 @@ pub mod folders_client {
         pub async fn hold_folder(
             &mut self,
             request: impl tonic::IntoRequest<super::HoldFolderRequest>,
-        ) -> std::result::Result<tonic::Response<super::HoldFolderReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::HoldFolderReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Folders/HoldFolder");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Folders/HoldFolder",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Folders", "HoldFolder"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Folders", "HoldFolder"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod folders_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with FoldersServer.
     #[async_trait]
@@ -3917,7 +4925,10 @@ pub mod folders_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -3961,7 +4972,10 @@ pub mod folders_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -3969,12 +4983,23 @@ pub mod folders_server {
                 "/causeway.adapter.v1.Folders/HoldFolder" => {
                     #[allow(non_camel_case_types)]
                     struct HoldFolderSvc<T: Folders>(pub Arc<T>);
-                    impl<T: Folders> tonic::server::UnaryService<super::HoldFolderRequest> for HoldFolderSvc<T> {
+                    impl<
+                        T: Folders,
+                    > tonic::server::UnaryService<super::HoldFolderRequest>
+                    for HoldFolderSvc<T> {
                         type Response = super::HoldFolderReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::HoldFolderRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HoldFolderRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Folders>::hold_folder(&inner, request).await };
+                            let fut = async move {
+                                <T as Folders>::hold_folder(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3987,20 +5012,38 @@ pub mod folders_server {
                         let method = HoldFolderSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -4059,9 +5102,15 @@ pub struct FillReply {
 }
 /// Generated client implementations.
 pub mod fills_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct FillsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4081,16 +5130,22 @@ pub mod fills_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> FillsClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> FillsClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             FillsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4133,11 +5188,18 @@ pub mod fills_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Fills/BeginFill");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Fills/BeginFill",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Fills", "BeginFill"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Fills", "BeginFill"));
             self.inner.unary(req, path, codec).await
         }
         /// Appends a piece if its offset is the expected one. After the last piece, which may be empty, the plugin responds
@@ -4149,18 +5211,31 @@ pub mod fills_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Fills/WriteFill");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Fills/WriteFill",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Fills", "WriteFill"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Fills", "WriteFill"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod fills_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with FillsServer.
     #[async_trait]
@@ -4198,7 +5273,10 @@ pub mod fills_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -4242,7 +5320,10 @@ pub mod fills_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -4250,12 +5331,21 @@ pub mod fills_server {
                 "/causeway.adapter.v1.Fills/BeginFill" => {
                     #[allow(non_camel_case_types)]
                     struct BeginFillSvc<T: Fills>(pub Arc<T>);
-                    impl<T: Fills> tonic::server::UnaryService<super::BeginFillRequest> for BeginFillSvc<T> {
+                    impl<T: Fills> tonic::server::UnaryService<super::BeginFillRequest>
+                    for BeginFillSvc<T> {
                         type Response = super::FillReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::BeginFillRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BeginFillRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Fills>::begin_fill(&inner, request).await };
+                            let fut = async move {
+                                <T as Fills>::begin_fill(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4268,8 +5358,14 @@ pub mod fills_server {
                         let method = BeginFillSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -4278,12 +5374,21 @@ pub mod fills_server {
                 "/causeway.adapter.v1.Fills/WriteFill" => {
                     #[allow(non_camel_case_types)]
                     struct WriteFillSvc<T: Fills>(pub Arc<T>);
-                    impl<T: Fills> tonic::server::UnaryService<super::WriteFillRequest> for WriteFillSvc<T> {
+                    impl<T: Fills> tonic::server::UnaryService<super::WriteFillRequest>
+                    for WriteFillSvc<T> {
                         type Response = super::FillReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::WriteFillRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WriteFillRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Fills>::write_fill(&inner, request).await };
+                            let fut = async move {
+                                <T as Fills>::write_fill(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4296,20 +5401,38 @@ pub mod fills_server {
                         let method = WriteFillSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -4339,9 +5462,15 @@ pub struct ImageDigests {
 }
 /// Generated client implementations.
 pub mod images_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct ImagesClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4361,16 +5490,22 @@ pub mod images_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> ImagesClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ImagesClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ImagesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4414,18 +5549,33 @@ pub mod images_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Images/GetImageDigests");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Images/GetImageDigests",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Images", "GetImageDigests"));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("causeway.adapter.v1.Images", "GetImageDigests"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod images_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ImagesServer.
     #[async_trait]
@@ -4458,7 +5608,10 @@ pub mod images_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -4502,7 +5655,10 @@ pub mod images_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -4510,12 +5666,21 @@ pub mod images_server {
                 "/causeway.adapter.v1.Images/GetImageDigests" => {
                     #[allow(non_camel_case_types)]
                     struct GetImageDigestsSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::RunKey> for GetImageDigestsSvc<T> {
+                    impl<T: Images> tonic::server::UnaryService<super::RunKey>
+                    for GetImageDigestsSvc<T> {
                         type Response = super::ImageDigests;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RunKey>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RunKey>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Images>::get_image_digests(&inner, request).await };
+                            let fut = async move {
+                                <T as Images>::get_image_digests(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4528,20 +5693,38 @@ pub mod images_server {
                         let method = GetImageDigestsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -4598,7 +5781,10 @@ pub struct PoolLimits {
     pub needs_command: bool,
     /// By server class. A class that is not listed can allocate any amount.
     #[prost(map = "string, message", tag = "4")]
-    pub chip_amounts: ::std::collections::HashMap<::prost::alloc::string::String, ChipAmounts>,
+    pub chip_amounts: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ChipAmounts,
+    >,
 }
 /// The amounts of chips that a run can have on one server.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4635,10 +5821,16 @@ pub struct JobOptions {
     pub checkpoint: ::core::option::Option<CheckpointFolder>,
     /// Keep all secrets off the disk, and mask their values in the logs. These are variables of the command.
     #[prost(map = "string, bytes", tag = "6")]
-    pub secret_env: ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::vec::Vec<u8>>,
+    pub secret_env: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::vec::Vec<u8>,
+    >,
     /// AWS_ACCESS_KEY_ID and related variables, for downloads and uploads only.
     #[prost(map = "string, bytes", tag = "7")]
-    pub secret_storage: ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::vec::Vec<u8>>,
+    pub secret_storage: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::vec::Vec<u8>,
+    >,
     /// USER:PASSWORD for the image's registry.
     #[prost(bytes = "vec", optional, tag = "8")]
     pub secret_registry: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
@@ -4753,9 +5945,15 @@ pub struct ReadFileReply {
 }
 /// Generated client implementations.
 pub mod jobs_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct JobsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4775,16 +5973,22 @@ pub mod jobs_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> JobsClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> JobsClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             JobsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4826,11 +6030,18 @@ pub mod jobs_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Jobs/DescribeJobs");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Jobs/DescribeJobs",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "DescribeJobs"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "DescribeJobs"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns what the platform's pools cannot run. Polled with ListPools. UNIMPLEMENTED means that there are no limits.
@@ -4841,11 +6052,18 @@ pub mod jobs_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Jobs/GetLimits");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Jobs/GetLimits",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "GetLimits"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "GetLimits"));
             self.inner.unary(req, path, codec).await
         }
         /// Like Submit, with options. The node repeats it after a restart, to supply the secrets again.
@@ -4856,41 +6074,68 @@ pub mod jobs_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Jobs/SubmitJob");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Jobs/SubmitJob",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "SubmitJob"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "SubmitJob"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the run's latest checkpoint if its sequence number is greater than `after`.
         pub async fn get_checkpoint(
             &mut self,
             request: impl tonic::IntoRequest<super::GetCheckpointRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetCheckpointReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::GetCheckpointReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Jobs/GetCheckpoint");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Jobs/GetCheckpoint",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "GetCheckpoint"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "GetCheckpoint"));
             self.inner.unary(req, path, codec).await
         }
         /// Describes what a starting run is doing, such as pulling its image.
         pub async fn get_progress(
             &mut self,
             request: impl tonic::IntoRequest<super::RunKey>,
-        ) -> std::result::Result<tonic::Response<super::GetProgressReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::GetProgressReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Jobs/GetProgress");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Jobs/GetProgress",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "GetProgress"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "GetProgress"));
             self.inner.unary(req, path, codec).await
         }
         /// Reads the time index of a run's logs, as ReadLog reads a log. The request's `stream` is ignored.
@@ -4901,26 +6146,43 @@ pub mod jobs_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Jobs/ReadLogIndex");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Jobs/ReadLogIndex",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "ReadLogIndex"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "ReadLogIndex"));
             self.inner.unary(req, path, codec).await
         }
         /// Appends a piece to an input if `offset` equals the stored length. Any other piece is dropped.
         pub async fn write_input(
             &mut self,
             request: impl tonic::IntoRequest<super::WriteInputRequest>,
-        ) -> std::result::Result<tonic::Response<super::WriteInputReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::WriteInputReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Jobs/WriteInput");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Jobs/WriteInput",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "WriteInput"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "WriteInput"));
             self.inner.unary(req, path, codec).await
         }
         /// Reads a piece of one of the run's outputs, or of its latest checkpoint.
@@ -4931,18 +6193,31 @@ pub mod jobs_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Jobs/ReadFile");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Jobs/ReadFile",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "ReadFile"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Jobs", "ReadFile"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod jobs_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with JobsServer.
     #[async_trait]
@@ -4965,12 +6240,18 @@ pub mod jobs_server {
         async fn get_checkpoint(
             &self,
             request: tonic::Request<super::GetCheckpointRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetCheckpointReply>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::GetCheckpointReply>,
+            tonic::Status,
+        >;
         /// Describes what a starting run is doing, such as pulling its image.
         async fn get_progress(
             &self,
             request: tonic::Request<super::RunKey>,
-        ) -> std::result::Result<tonic::Response<super::GetProgressReply>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::GetProgressReply>,
+            tonic::Status,
+        >;
         /// Reads the time index of a run's logs, as ReadLog reads a log. The request's `stream` is ignored.
         async fn read_log_index(
             &self,
@@ -5008,7 +6289,10 @@ pub mod jobs_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -5052,7 +6336,10 @@ pub mod jobs_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -5060,12 +6347,21 @@ pub mod jobs_server {
                 "/causeway.adapter.v1.Jobs/DescribeJobs" => {
                     #[allow(non_camel_case_types)]
                     struct DescribeJobsSvc<T: Jobs>(pub Arc<T>);
-                    impl<T: Jobs> tonic::server::UnaryService<super::DescribeRequest> for DescribeJobsSvc<T> {
+                    impl<T: Jobs> tonic::server::UnaryService<super::DescribeRequest>
+                    for DescribeJobsSvc<T> {
                         type Response = super::JobSupport;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::DescribeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Jobs>::describe_jobs(&inner, request).await };
+                            let fut = async move {
+                                <T as Jobs>::describe_jobs(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5078,8 +6374,14 @@ pub mod jobs_server {
                         let method = DescribeJobsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -5088,12 +6390,21 @@ pub mod jobs_server {
                 "/causeway.adapter.v1.Jobs/GetLimits" => {
                     #[allow(non_camel_case_types)]
                     struct GetLimitsSvc<T: Jobs>(pub Arc<T>);
-                    impl<T: Jobs> tonic::server::UnaryService<super::GetLimitsRequest> for GetLimitsSvc<T> {
+                    impl<T: Jobs> tonic::server::UnaryService<super::GetLimitsRequest>
+                    for GetLimitsSvc<T> {
                         type Response = super::GetLimitsReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::GetLimitsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetLimitsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Jobs>::get_limits(&inner, request).await };
+                            let fut = async move {
+                                <T as Jobs>::get_limits(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5106,8 +6417,14 @@ pub mod jobs_server {
                         let method = GetLimitsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -5116,12 +6433,21 @@ pub mod jobs_server {
                 "/causeway.adapter.v1.Jobs/SubmitJob" => {
                     #[allow(non_camel_case_types)]
                     struct SubmitJobSvc<T: Jobs>(pub Arc<T>);
-                    impl<T: Jobs> tonic::server::UnaryService<super::SubmitJobRequest> for SubmitJobSvc<T> {
+                    impl<T: Jobs> tonic::server::UnaryService<super::SubmitJobRequest>
+                    for SubmitJobSvc<T> {
                         type Response = super::RunStatus;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SubmitJobRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SubmitJobRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Jobs>::submit_job(&inner, request).await };
+                            let fut = async move {
+                                <T as Jobs>::submit_job(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5134,8 +6460,14 @@ pub mod jobs_server {
                         let method = SubmitJobSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -5144,12 +6476,23 @@ pub mod jobs_server {
                 "/causeway.adapter.v1.Jobs/GetCheckpoint" => {
                     #[allow(non_camel_case_types)]
                     struct GetCheckpointSvc<T: Jobs>(pub Arc<T>);
-                    impl<T: Jobs> tonic::server::UnaryService<super::GetCheckpointRequest> for GetCheckpointSvc<T> {
+                    impl<
+                        T: Jobs,
+                    > tonic::server::UnaryService<super::GetCheckpointRequest>
+                    for GetCheckpointSvc<T> {
                         type Response = super::GetCheckpointReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::GetCheckpointRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetCheckpointRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Jobs>::get_checkpoint(&inner, request).await };
+                            let fut = async move {
+                                <T as Jobs>::get_checkpoint(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5162,8 +6505,14 @@ pub mod jobs_server {
                         let method = GetCheckpointSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -5172,12 +6521,21 @@ pub mod jobs_server {
                 "/causeway.adapter.v1.Jobs/GetProgress" => {
                     #[allow(non_camel_case_types)]
                     struct GetProgressSvc<T: Jobs>(pub Arc<T>);
-                    impl<T: Jobs> tonic::server::UnaryService<super::RunKey> for GetProgressSvc<T> {
+                    impl<T: Jobs> tonic::server::UnaryService<super::RunKey>
+                    for GetProgressSvc<T> {
                         type Response = super::GetProgressReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RunKey>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RunKey>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Jobs>::get_progress(&inner, request).await };
+                            let fut = async move {
+                                <T as Jobs>::get_progress(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5190,8 +6548,14 @@ pub mod jobs_server {
                         let method = GetProgressSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -5200,12 +6564,21 @@ pub mod jobs_server {
                 "/causeway.adapter.v1.Jobs/ReadLogIndex" => {
                     #[allow(non_camel_case_types)]
                     struct ReadLogIndexSvc<T: Jobs>(pub Arc<T>);
-                    impl<T: Jobs> tonic::server::UnaryService<super::ReadLogRequest> for ReadLogIndexSvc<T> {
+                    impl<T: Jobs> tonic::server::UnaryService<super::ReadLogRequest>
+                    for ReadLogIndexSvc<T> {
                         type Response = super::LogChunk;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ReadLogRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadLogRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Jobs>::read_log_index(&inner, request).await };
+                            let fut = async move {
+                                <T as Jobs>::read_log_index(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5218,8 +6591,14 @@ pub mod jobs_server {
                         let method = ReadLogIndexSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -5228,12 +6607,21 @@ pub mod jobs_server {
                 "/causeway.adapter.v1.Jobs/WriteInput" => {
                     #[allow(non_camel_case_types)]
                     struct WriteInputSvc<T: Jobs>(pub Arc<T>);
-                    impl<T: Jobs> tonic::server::UnaryService<super::WriteInputRequest> for WriteInputSvc<T> {
+                    impl<T: Jobs> tonic::server::UnaryService<super::WriteInputRequest>
+                    for WriteInputSvc<T> {
                         type Response = super::WriteInputReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::WriteInputRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WriteInputRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Jobs>::write_input(&inner, request).await };
+                            let fut = async move {
+                                <T as Jobs>::write_input(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5246,8 +6634,14 @@ pub mod jobs_server {
                         let method = WriteInputSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -5256,12 +6650,21 @@ pub mod jobs_server {
                 "/causeway.adapter.v1.Jobs/ReadFile" => {
                     #[allow(non_camel_case_types)]
                     struct ReadFileSvc<T: Jobs>(pub Arc<T>);
-                    impl<T: Jobs> tonic::server::UnaryService<super::ReadFileRequest> for ReadFileSvc<T> {
+                    impl<T: Jobs> tonic::server::UnaryService<super::ReadFileRequest>
+                    for ReadFileSvc<T> {
                         type Response = super::ReadFileReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ReadFileRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadFileRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Jobs>::read_file(&inner, request).await };
+                            let fut = async move {
+                                <T as Jobs>::read_file(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5274,20 +6677,38 @@ pub mod jobs_server {
                         let method = ReadFileSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -5338,9 +6759,15 @@ pub struct LineageMark {
 }
 /// Generated client implementations.
 pub mod lineages_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct LineagesClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5360,16 +6787,22 @@ pub mod lineages_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> LineagesClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> LineagesClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LineagesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -5412,18 +6845,31 @@ pub mod lineages_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Lineages/Identify");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Lineages/Identify",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Lineages", "Identify"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Lineages", "Identify"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod lineages_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LineagesServer.
     #[async_trait]
@@ -5455,7 +6901,10 @@ pub mod lineages_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -5499,7 +6948,10 @@ pub mod lineages_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -5507,12 +6959,21 @@ pub mod lineages_server {
                 "/causeway.adapter.v1.Lineages/Identify" => {
                     #[allow(non_camel_case_types)]
                     struct IdentifySvc<T: Lineages>(pub Arc<T>);
-                    impl<T: Lineages> tonic::server::UnaryService<super::LineageQuery> for IdentifySvc<T> {
+                    impl<T: Lineages> tonic::server::UnaryService<super::LineageQuery>
+                    for IdentifySvc<T> {
                         type Response = super::LineageReport;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::LineageQuery>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LineageQuery>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Lineages>::identify(&inner, request).await };
+                            let fut = async move {
+                                <T as Lineages>::identify(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5525,20 +6986,38 @@ pub mod lineages_server {
                         let method = IdentifySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -5567,13 +7046,22 @@ pub struct DeadServersReply {
     /// The platform's reason, by the name of each server of the plugin's pools that has failed. Servers that are drained,
     /// powered down or rebooting on purpose are left out.
     #[prost(map = "string, string", tag = "1")]
-    pub servers: ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub servers: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// Generated client implementations.
 pub mod outages_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct OutagesClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5593,16 +7081,22 @@ pub mod outages_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> OutagesClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> OutagesClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             OutagesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -5641,22 +7135,40 @@ pub mod outages_client {
         pub async fn list_dead_servers(
             &mut self,
             request: impl tonic::IntoRequest<super::DeadServersRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeadServersReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::DeadServersReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Outages/ListDeadServers");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Outages/ListDeadServers",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Outages", "ListDeadServers"));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("causeway.adapter.v1.Outages", "ListDeadServers"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod outages_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with OutagesServer.
     #[async_trait]
@@ -5665,7 +7177,10 @@ pub mod outages_server {
         async fn list_dead_servers(
             &self,
             request: tonic::Request<super::DeadServersRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeadServersReply>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DeadServersReply>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct OutagesServer<T> {
@@ -5688,7 +7203,10 @@ pub mod outages_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -5732,7 +7250,10 @@ pub mod outages_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -5740,12 +7261,23 @@ pub mod outages_server {
                 "/causeway.adapter.v1.Outages/ListDeadServers" => {
                     #[allow(non_camel_case_types)]
                     struct ListDeadServersSvc<T: Outages>(pub Arc<T>);
-                    impl<T: Outages> tonic::server::UnaryService<super::DeadServersRequest> for ListDeadServersSvc<T> {
+                    impl<
+                        T: Outages,
+                    > tonic::server::UnaryService<super::DeadServersRequest>
+                    for ListDeadServersSvc<T> {
                         type Response = super::DeadServersReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::DeadServersRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeadServersRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Outages>::list_dead_servers(&inner, request).await };
+                            let fut = async move {
+                                <T as Outages>::list_dead_servers(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5758,20 +7290,38 @@ pub mod outages_server {
                         let method = ListDeadServersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -5807,9 +7357,15 @@ pub struct PurgeReply {
 }
 /// Generated client implementations.
 pub mod purges_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct PurgesClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5829,16 +7385,22 @@ pub mod purges_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> PurgesClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PurgesClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             PurgesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -5881,18 +7443,31 @@ pub mod purges_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Purges/PurgeFolders");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Purges/PurgeFolders",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Purges", "PurgeFolders"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Purges", "PurgeFolders"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod purges_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PurgesServer.
     #[async_trait]
@@ -5924,7 +7499,10 @@ pub mod purges_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -5968,7 +7546,10 @@ pub mod purges_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -5976,12 +7557,21 @@ pub mod purges_server {
                 "/causeway.adapter.v1.Purges/PurgeFolders" => {
                     #[allow(non_camel_case_types)]
                     struct PurgeFoldersSvc<T: Purges>(pub Arc<T>);
-                    impl<T: Purges> tonic::server::UnaryService<super::PurgeRequest> for PurgeFoldersSvc<T> {
+                    impl<T: Purges> tonic::server::UnaryService<super::PurgeRequest>
+                    for PurgeFoldersSvc<T> {
                         type Response = super::PurgeReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::PurgeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PurgeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Purges>::purge_folders(&inner, request).await };
+                            let fut = async move {
+                                <T as Purges>::purge_folders(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5994,20 +7584,38 @@ pub mod purges_server {
                         let method = PurgeFoldersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -6037,9 +7645,15 @@ pub struct TunnelPiece {
 }
 /// Generated client implementations.
 pub mod tunnel_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct TunnelClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6059,16 +7673,22 @@ pub mod tunnel_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> TunnelClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> TunnelClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             TunnelClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6107,28 +7727,46 @@ pub mod tunnel_client {
         pub async fn carry(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::TunnelPiece>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::TunnelPiece>>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::TunnelPiece>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Tunnel/Carry");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Tunnel/Carry",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Tunnel", "Carry"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Tunnel", "Carry"));
             self.inner.streaming(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod tunnel_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TunnelServer.
     #[async_trait]
     pub trait Tunnel: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Carry method.
-        type CarryStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::TunnelPiece, tonic::Status>>
+        type CarryStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::TunnelPiece, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// One connection, on which the streams are multiplexed. UNIMPLEMENTED means that runs cannot be entered.
@@ -6158,7 +7796,10 @@ pub mod tunnel_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6202,7 +7843,10 @@ pub mod tunnel_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -6210,16 +7854,22 @@ pub mod tunnel_server {
                 "/causeway.adapter.v1.Tunnel/Carry" => {
                     #[allow(non_camel_case_types)]
                     struct CarrySvc<T: Tunnel>(pub Arc<T>);
-                    impl<T: Tunnel> tonic::server::StreamingService<super::TunnelPiece> for CarrySvc<T> {
+                    impl<T: Tunnel> tonic::server::StreamingService<super::TunnelPiece>
+                    for CarrySvc<T> {
                         type Response = super::TunnelPiece;
                         type ResponseStream = T::CarryStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::TunnelPiece>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Tunnel>::carry(&inner, request).await };
+                            let fut = async move {
+                                <T as Tunnel>::carry(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6232,20 +7882,38 @@ pub mod tunnel_server {
                         let method = CarrySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -6305,9 +7973,15 @@ pub struct ChipUsage {
 }
 /// Generated client implementations.
 pub mod live_usage_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct LiveUsageClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6327,16 +8001,22 @@ pub mod live_usage_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> LiveUsageClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> LiveUsageClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LiveUsageClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6379,18 +8059,31 @@ pub mod live_usage_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.LiveUsage/GetUsage");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.LiveUsage/GetUsage",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.LiveUsage", "GetUsage"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.LiveUsage", "GetUsage"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod live_usage_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LiveUsageServer.
     #[async_trait]
@@ -6422,7 +8115,10 @@ pub mod live_usage_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6466,7 +8162,10 @@ pub mod live_usage_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -6474,12 +8173,21 @@ pub mod live_usage_server {
                 "/causeway.adapter.v1.LiveUsage/GetUsage" => {
                     #[allow(non_camel_case_types)]
                     struct GetUsageSvc<T: LiveUsage>(pub Arc<T>);
-                    impl<T: LiveUsage> tonic::server::UnaryService<super::RunKey> for GetUsageSvc<T> {
+                    impl<T: LiveUsage> tonic::server::UnaryService<super::RunKey>
+                    for GetUsageSvc<T> {
                         type Response = super::GetUsageReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RunKey>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RunKey>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as LiveUsage>::get_usage(&inner, request).await };
+                            let fut = async move {
+                                <T as LiveUsage>::get_usage(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6492,20 +8200,38 @@ pub mod live_usage_server {
                         let method = GetUsageSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -6595,9 +8321,15 @@ impl VolumeAction {
 }
 /// Generated client implementations.
 pub mod volumes_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct VolumesClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6617,16 +8349,22 @@ pub mod volumes_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> VolumesClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> VolumesClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             VolumesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6668,18 +8406,31 @@ pub mod volumes_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/causeway.adapter.v1.Volumes/ManageVolume");
+            let path = http::uri::PathAndQuery::from_static(
+                "/causeway.adapter.v1.Volumes/ManageVolume",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("causeway.adapter.v1.Volumes", "ManageVolume"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("causeway.adapter.v1.Volumes", "ManageVolume"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod volumes_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with VolumesServer.
     #[async_trait]
@@ -6710,7 +8461,10 @@ pub mod volumes_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6754,7 +8508,10 @@ pub mod volumes_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -6762,12 +8519,21 @@ pub mod volumes_server {
                 "/causeway.adapter.v1.Volumes/ManageVolume" => {
                     #[allow(non_camel_case_types)]
                     struct ManageVolumeSvc<T: Volumes>(pub Arc<T>);
-                    impl<T: Volumes> tonic::server::UnaryService<super::VolumeRequest> for ManageVolumeSvc<T> {
+                    impl<T: Volumes> tonic::server::UnaryService<super::VolumeRequest>
+                    for ManageVolumeSvc<T> {
                         type Response = super::VolumeReport;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::VolumeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::VolumeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Volumes>::manage_volume(&inner, request).await };
+                            let fut = async move {
+                                <T as Volumes>::manage_volume(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6780,20 +8546,38 @@ pub mod volumes_server {
                         let method = ManageVolumeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
