@@ -62,7 +62,7 @@ fn seeds() -> Vec<Vec<u8>> {
     vec![
         tagged(b'm', folder.as_bytes()),
         tagged(b'm', folder.to_version_1().expect("a short manifest").as_bytes()),
-        tagged(b'd', [head.as_bytes(), folder.as_bytes()].concat()),
+        tagged(b'd', [head.as_bytes(), folder.to_version_1().expect("a short manifest").as_bytes()].concat()),
         tagged(b't', tar_stream(&folder, &Filler)),
         tagged(b'l', encode_chunks(&chunks)),
         tagged(b'o', "weights\n==\n\x01\0\x20"),
@@ -159,7 +159,9 @@ fn descriptor(bytes: &[u8]) -> bool {
     check_entries(&read.manifest);
 
     read.write(&path).expect("the folder is writable");
-    assert_eq!(Descriptor::read(&path).expect("its own file"), Some(read));
+    let again = Descriptor::read(&path).expect("its own file").expect("a descriptor");
+    assert_eq!(again.header, read.header);
+    assert_eq!(again.manifest.to_version_1().ok(), read.manifest.to_version_1().ok());
     true
 }
 

@@ -28,14 +28,7 @@ pub struct DigestList {
 pub struct MissingArtifacts {
     /// In the order of the request, such as `sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824`.
     pub missing: Vec<String>,
-}
-
-/// The missing artifacts, and how they may be named.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct MissingWithNaming {
-    #[serde(flatten)]
-    pub artifacts: MissingArtifacts,
-    /// Whether a large file may be uploaded under its list name.
+    /// Always true: a large file may be uploaded under its list name.
     #[serde(default)]
     pub takes_list_names: bool,
 }

@@ -19,6 +19,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("DatedLedgerEntry", "LedgerEntryView"),
     ("DetailedCharge", "ChargeView"),
     ("DocumentWithDigests", "DocumentView"),
+    ("MissingWithNaming", "MissingArtifacts"),
     ("NetworkedWorker", "WorkerView"),
     ("Page_CommittedBudget", "Page_BudgetView"),
     ("Page_DatedLedgerEntry", "Page_LedgerEntryView"),

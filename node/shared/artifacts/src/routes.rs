@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use cpi::ids::ContentDigest;
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_api::access::Permission;
-use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts, MissingWithNaming, StoredView};
+use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts, StoredView};
 use node_api::problem::{ApiError, Code};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query};
@@ -156,19 +156,7 @@ pub async fn missing(
             missing.push(digest);
         }
     }
-    Ok(Json(MissingArtifacts { missing }))
-}
-
-/// Returns those of the given artifacts that the caller must upload before a task can use them.
-#[utoipa::path(post, path = "/v1/artifacts:missing", tag = "artifacts", operation_id = "missing", request_body = DigestList,
-    responses((status = 200, description = "The artifacts to upload", body = MissingWithNaming)))]
-async fn missing_with_naming(
-    State(state): State<AppState>,
-    caller: Caller,
-    digests: Json<DigestList>,
-) -> Result<Json<MissingWithNaming>, ApiError> {
-    let Json(artifacts) = missing(State(state), caller, digests).await?;
-    Ok(Json(MissingWithNaming { artifacts, takes_list_names: true }))
+    Ok(Json(MissingArtifacts { missing, takes_list_names: true }))
 }
 
 /// Checks whether an artifact is stored and returns its size.
@@ -306,7 +294,7 @@ pub fn router() -> OpenApiRouter<AppState> {
     .layer(axum::middleware::from_fn(announce_close))
     .layer(axum::extract::DefaultBodyLimit::disable())
     .merge(node_http::routes![
-        missing_with_naming => AnyProject(Submit),
+        missing => AnyProject(Submit),
         crate::engine::routes::claim => Region(Adapters),
         crate::engine::routes::empty => Region(Adapters),
     ])

@@ -112,10 +112,10 @@ def read(path: Path) -> ChunkedFile:
 
 
 def name_at(connection: Connection, file: ChunkedFile) -> str:
-    """The file's list name, unless the node takes none, or has the file only under its SHA-256."""
+    """The file's list name, unless the node has the file only under its SHA-256."""
     reply = connection.call("POST", "/v1/artifacts:missing", json={"digests": [file.digest, file.list_name]})
     has_only_digest = reply["missing"] == [file.list_name]
-    return file.list_name if reply.get("takes_list_names") and not has_only_digest else file.digest
+    return file.digest if has_only_digest else file.list_name
 
 
 @dataclass(frozen=True)
@@ -134,17 +134,14 @@ class _Ranges:
                 yield data
 
 
-def upload(connection: Connection, name: str, file: ChunkedFile) -> bool:
-    """Returns False if the file must be uploaded whole."""
+def upload(connection: Connection, name: str, file: ChunkedFile) -> None:
     offsets, outage = list(accumulate(file.sizes, initial=0)), Outage()
     while True:
         try:
             _attempt(connection, name, file, offsets)
-            return True
+            return
         except CausewayError as error:
             status = error.status if isinstance(error, ApiError) else None
-            if status in (404, 405):
-                return False
             time.sleep(1 if status == 409 else outage.pause(error))
 
 

@@ -137,7 +137,8 @@ class Inputs:
             batch = {"digests": digests[start : start + 1000]}
             for digest in connection.call("POST", "/v1/artifacts:missing", json=batch)["missing"]:
                 path = self._parts[digest]
-                if digest in self._large and _chunks.upload(connection, digest, self._large[digest]):
+                if digest in self._large:
+                    _chunks.upload(connection, digest, self._large[digest])
                     continue
                 headers = {"Content-Length": str(path.stat().st_size), "Content-Type": "application/octet-stream"}
                 connection.call("PUT", f"/v1/artifacts/{digest}", content=_Content(path), headers=headers)

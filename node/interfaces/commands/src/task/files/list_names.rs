@@ -41,7 +41,7 @@ impl Inputs {
         list_of(part, sha256, &self.archive_chunks).filter(|_| has_default_boundaries())
     }
 
-    /// Gives large parts their list names, here and in `spec`, if the node takes those.
+    /// Gives large parts their list names, here and in `spec`.
     pub(crate) async fn use_list_names(&mut self, client: &Client, spec: &mut TaskDocument) {
         let names = self.rename(client).await;
         let rename = |digest: &mut ContentDigest| *digest = names.get(digest).copied().unwrap_or(*digest);
@@ -81,11 +81,7 @@ async fn accepted(client: &Client, names: NewNames) -> NewNames {
     for batch in pairs.chunks(DIGESTS_MAX / 2) {
         let digests = batch.iter().flat_map(|(sha256, name)| [*sha256, *name]);
         let Ok(reply) = ask_at_once(client, digests).await else { return NewNames::new() };
-        if !reply.takes_list_names {
-            return NewNames::new();
-        }
-
-        let is_missing = |digest: &ContentDigest| reply.artifacts.missing.contains(&digest.to_string());
+        let is_missing = |digest: &ContentDigest| reply.missing.contains(&digest.to_string());
         accepted.extend(batch.iter().copied().filter(|(sha256, name)| is_missing(sha256) || !is_missing(name)));
     }
     accepted

@@ -13,7 +13,7 @@ use cpi::task::job::{FolderInput, TaskDocument};
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use indicatif::ProgressBar;
-use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingWithNaming};
+use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
@@ -107,7 +107,7 @@ impl Inputs {
         let mut missing = Vec::new();
         for batch in distinct.chunks(DIGESTS_MAX) {
             let reply = ask_at_once(client, batch.iter().map(|part| part.digest)).await?;
-            let lacked: BTreeSet<String> = reply.artifacts.missing.into_iter().collect();
+            let lacked: BTreeSet<String> = reply.missing.into_iter().collect();
             missing.extend(batch.iter().copied().filter(|part| lacked.contains(&part.digest.to_string())));
         }
         Ok(missing)
@@ -118,10 +118,10 @@ impl Inputs {
 pub(super) async fn ask_at_once(
     client: &Client,
     digests: impl Iterator<Item = ContentDigest>,
-) -> Result<MissingWithNaming, CliError> {
+) -> Result<MissingArtifacts, CliError> {
     let digests = digests.map(|digest| digest.to_string()).collect();
-    let reply = client.post_as::<MissingWithNaming>("/v1/artifacts:missing", &DigestList { digests }).await?;
-    Ok(MissingWithNaming::clone(&reply))
+    let reply = client.post_as::<MissingArtifacts>("/v1/artifacts:missing", &DigestList { digests }).await?;
+    Ok(MissingArtifacts::clone(&reply))
 }
 
 fn check_unchanged(part: &Part) -> Result<(), CliError> {
