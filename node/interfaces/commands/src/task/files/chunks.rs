@@ -76,7 +76,6 @@ pub(super) async fn upload(
     loop {
         let error = match upload.attempt().await {
             Ok(()) => return Ok(Some(upload.sent.load(Ordering::Relaxed))),
-            Err(CliError::Problem(problem)) if matches!(problem.status, 404 | 405) => return Ok(None),
             Err(error) => error,
         };
         let now_reached = upload.position.bytes.load(Ordering::Relaxed);
