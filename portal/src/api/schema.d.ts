@@ -3376,14 +3376,18 @@ export interface components {
 			limit_micro: number;
 		};
 		BudgetView: {
+			available_micro: number;
+			committed_micro: number;
 			currency: string;
 			hard: boolean;
+			later_micro: number;
 			limit_micro: number;
 			month?: string | null;
 			project: string;
 			span: string;
 			spent_micro: number;
 			state: string;
+			time_zone?: string | null;
 		};
 		ByteSize: number | string;
 		CancellationTermsView: {
@@ -3513,19 +3517,27 @@ export interface components {
 			amount_micro: number;
 			buyer: string;
 			buyer_member: string;
+			chip_hours_micro?: number | null;
+			chip_model?: string | null;
 			class?: string | null;
 			currency: string;
+			discount_percent_micro?: number | null;
 			from: string;
 			invoice?: string | null;
 			kind: components["schemas"]["ChargeKind"];
+			list_amount_micro?: number | null;
 			period: string;
 			period_from: string;
 			period_until: string;
 			pool?: string | null;
+			pricing?: components["schemas"]["Pricing"] | null;
 			provider: string;
 			provider_member: string;
 			run?: components["schemas"]["ChargedRun"] | null;
+			task_name?: string | null;
+			time_zone?: string | null;
 			until: string;
+			user?: string | null;
 		};
 		ChargedRun: {
 			billed_ms: number;
@@ -3703,10 +3715,18 @@ export interface components {
 			enterprise: string;
 			regions: string[];
 		};
-		CommittedBudget: components["schemas"]["BudgetView"] & {
+		CommittedBudget: {
 			available_micro: number;
 			committed_micro: number;
+			currency: string;
+			hard: boolean;
 			later_micro: number;
+			limit_micro: number;
+			month?: string | null;
+			project: string;
+			span: string;
+			spent_micro: number;
+			state: string;
 			time_zone?: string | null;
 		};
 		ComputeAmount: string;
@@ -3907,8 +3927,16 @@ export interface components {
 			task?: string | null;
 			version: number;
 		};
-		DatedLedgerEntry: components["schemas"]["LedgerEntryView"] & {
+		DatedLedgerEntry: {
+			amount_micro: number;
+			credit: string;
+			currency: string;
 			date?: string;
+			debit: string;
+			effective_at: string;
+			number: number;
+			source: string;
+			written_at: string;
 		};
 		DatumPlacesView: {
 			digest: string;
@@ -3960,14 +3988,30 @@ export interface components {
 			key: components["schemas"]["StableKey"];
 			status?: components["schemas"]["Status"] | null;
 		};
-		DetailedCharge: components["schemas"]["ChargeView"] & {
+		DetailedCharge: {
+			amount_micro: number;
+			buyer: string;
+			buyer_member: string;
 			chip_hours_micro?: number | null;
 			chip_model?: string | null;
+			class?: string | null;
+			currency: string;
 			discount_percent_micro?: number | null;
+			from: string;
+			invoice?: string | null;
+			kind: components["schemas"]["ChargeKind"];
 			list_amount_micro?: number | null;
+			period: string;
+			period_from: string;
+			period_until: string;
+			pool?: string | null;
 			pricing?: components["schemas"]["Pricing"] | null;
+			provider: string;
+			provider_member: string;
+			run?: components["schemas"]["ChargedRun"] | null;
 			task_name?: string | null;
 			time_zone?: string | null;
+			until: string;
 			user?: string | null;
 		};
 		DetailedInvoice: components["schemas"]["InvoiceView"] & {
@@ -4037,12 +4081,17 @@ export interface components {
 		};
 		DocumentView: {
 			document: components["schemas"]["TaskSpec"];
-			yaml: string;
-		};
-		DocumentWithDigests: components["schemas"]["DocumentView"] & {
 			stated_sha256?: {
 				[key: string]: string;
 			};
+			yaml: string;
+		};
+		DocumentWithDigests: {
+			document: components["schemas"]["TaskSpec"];
+			stated_sha256?: {
+				[key: string]: string;
+			};
+			yaml: string;
 		};
 		DrainRequest: {
 			deadline_s?: number | null;
@@ -4570,6 +4619,7 @@ export interface components {
 			amount_micro: number;
 			credit: string;
 			currency: string;
+			date?: string;
 			debit: string;
 			effective_at: string;
 			number: number;
@@ -4767,12 +4817,14 @@ export interface components {
 		};
 		MissingArtifacts: {
 			missing: string[];
+			takes_list_names?: boolean;
 		};
 		MissingOutputView: {
 			detail: string;
 			path: string;
 		};
-		MissingWithNaming: components["schemas"]["MissingArtifacts"] & {
+		MissingWithNaming: {
+			missing: string[];
 			takes_list_names?: boolean;
 		};
 		MotionView: {
@@ -4811,7 +4863,24 @@ export interface components {
 			payee: string;
 			payer: string;
 		};
-		NetworkedWorker: components["schemas"]["WorkerView"] & components["schemas"]["WorkerNetwork"];
+		NetworkedWorker: {
+			address?: string | null;
+			capacity?: components["schemas"]["QuantityView"] | null;
+			chip_model?: string | null;
+			class?: string | null;
+			domain?: string | null;
+			drained: boolean;
+			joined_at: string;
+			name: string;
+			notes: string[];
+			pool: string;
+			rank_address?: string | null;
+			runs: number;
+			runs_images: boolean;
+			server?: number | null;
+			state: components["schemas"]["WorkerState"];
+			version?: string | null;
+		};
 		NewAppeal: {
 			entry: number;
 			holder?: string | null;
@@ -5319,7 +5388,20 @@ export interface components {
 			total?: number | null;
 		};
 		Page_BudgetView: {
-			items: components["schemas"]["BudgetView"][];
+			items: {
+				available_micro: number;
+				committed_micro: number;
+				currency: string;
+				hard: boolean;
+				later_micro: number;
+				limit_micro: number;
+				month?: string | null;
+				project: string;
+				span: string;
+				spent_micro: number;
+				state: string;
+				time_zone?: string | null;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -5360,7 +5442,32 @@ export interface components {
 			total?: number | null;
 		};
 		Page_ChargeView: {
-			items: components["schemas"]["ChargeView"][];
+			items: {
+				amount_micro: number;
+				buyer: string;
+				buyer_member: string;
+				chip_hours_micro?: number | null;
+				chip_model?: string | null;
+				class?: string | null;
+				currency: string;
+				discount_percent_micro?: number | null;
+				from: string;
+				invoice?: string | null;
+				kind: components["schemas"]["ChargeKind"];
+				list_amount_micro?: number | null;
+				period: string;
+				period_from: string;
+				period_until: string;
+				pool?: string | null;
+				pricing?: components["schemas"]["Pricing"] | null;
+				provider: string;
+				provider_member: string;
+				run?: components["schemas"]["ChargedRun"] | null;
+				task_name?: string | null;
+				time_zone?: string | null;
+				until: string;
+				user?: string | null;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -5392,12 +5499,20 @@ export interface components {
 			total?: number | null;
 		};
 		Page_CommittedBudget: {
-			items: (components["schemas"]["BudgetView"] & {
+			items: {
 				available_micro: number;
 				committed_micro: number;
+				currency: string;
+				hard: boolean;
 				later_micro: number;
+				limit_micro: number;
+				month?: string | null;
+				project: string;
+				span: string;
+				spent_micro: number;
+				state: string;
 				time_zone?: string | null;
-			})[];
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -5498,9 +5613,17 @@ export interface components {
 			total?: number | null;
 		};
 		Page_DatedLedgerEntry: {
-			items: (components["schemas"]["LedgerEntryView"] & {
+			items: {
+				amount_micro: number;
+				credit: string;
+				currency: string;
 				date?: string;
-			})[];
+				debit: string;
+				effective_at: string;
+				number: number;
+				source: string;
+				written_at: string;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -5518,16 +5641,32 @@ export interface components {
 			total?: number | null;
 		};
 		Page_DetailedCharge: {
-			items: (components["schemas"]["ChargeView"] & {
+			items: {
+				amount_micro: number;
+				buyer: string;
+				buyer_member: string;
 				chip_hours_micro?: number | null;
 				chip_model?: string | null;
+				class?: string | null;
+				currency: string;
 				discount_percent_micro?: number | null;
+				from: string;
+				invoice?: string | null;
+				kind: components["schemas"]["ChargeKind"];
 				list_amount_micro?: number | null;
+				period: string;
+				period_from: string;
+				period_until: string;
+				pool?: string | null;
 				pricing?: components["schemas"]["Pricing"] | null;
+				provider: string;
+				provider_member: string;
+				run?: components["schemas"]["ChargedRun"] | null;
 				task_name?: string | null;
 				time_zone?: string | null;
+				until: string;
 				user?: string | null;
-			})[];
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -5755,7 +5894,17 @@ export interface components {
 			total?: number | null;
 		};
 		Page_LedgerEntryView: {
-			items: components["schemas"]["LedgerEntryView"][];
+			items: {
+				amount_micro: number;
+				credit: string;
+				currency: string;
+				date?: string;
+				debit: string;
+				effective_at: string;
+				number: number;
+				source: string;
+				written_at: string;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -5788,7 +5937,24 @@ export interface components {
 			total?: number | null;
 		};
 		Page_NetworkedWorker: {
-			items: (components["schemas"]["WorkerView"] & components["schemas"]["WorkerNetwork"])[];
+			items: {
+				address?: string | null;
+				capacity?: components["schemas"]["QuantityView"] | null;
+				chip_model?: string | null;
+				class?: string | null;
+				domain?: string | null;
+				drained: boolean;
+				joined_at: string;
+				name: string;
+				notes: string[];
+				pool: string;
+				rank_address?: string | null;
+				runs: number;
+				runs_images: boolean;
+				server?: number | null;
+				state: components["schemas"]["WorkerState"];
+				version?: string | null;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -6095,6 +6261,7 @@ export interface components {
 				billed_ms: number;
 				buyer: string;
 				buyer_member: string;
+				charging?: components["schemas"]["ChargingView"] | null;
 				class: string;
 				correction?: string | null;
 				currency: string;
@@ -6369,20 +6536,52 @@ export interface components {
 			total?: number | null;
 		};
 		Page_TariffDetails: {
-			items: (components["schemas"]["TariffView"] & {
+			items: {
+				chip_hour_micro: number;
 				class_prices?: {
 					[key: string]: components["schemas"]["ClassPriceView"];
 				};
+				cpu_core_hour_micro: number;
+				currency: string;
 				egress_gib_micro?: number;
+				first_day: string;
+				last_day?: string | null;
+				memory_gib_hour_micro: number;
+				name: string;
+				pool: string;
+				rates: string[];
 				server_hour_micro?: number;
 				spot?: components["schemas"]["SpotView"] | null;
+				state: string;
 				storage_tib_hour_micro?: number;
-			})[];
+				text: string;
+				time_zone: string;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
 		Page_TariffView: {
-			items: components["schemas"]["TariffView"][];
+			items: {
+				chip_hour_micro: number;
+				class_prices?: {
+					[key: string]: components["schemas"]["ClassPriceView"];
+				};
+				cpu_core_hour_micro: number;
+				currency: string;
+				egress_gib_micro?: number;
+				first_day: string;
+				last_day?: string | null;
+				memory_gib_hour_micro: number;
+				name: string;
+				pool: string;
+				rates: string[];
+				server_hour_micro?: number;
+				spot?: components["schemas"]["SpotView"] | null;
+				state: string;
+				storage_tib_hour_micro?: number;
+				text: string;
+				time_zone: string;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -6544,7 +6743,24 @@ export interface components {
 			total?: number | null;
 		};
 		Page_WorkerView: {
-			items: components["schemas"]["WorkerView"][];
+			items: {
+				address?: string | null;
+				capacity?: components["schemas"]["QuantityView"] | null;
+				chip_model?: string | null;
+				class?: string | null;
+				domain?: string | null;
+				drained: boolean;
+				joined_at: string;
+				name: string;
+				notes: string[];
+				pool: string;
+				rank_address?: string | null;
+				runs: number;
+				runs_images: boolean;
+				server?: number | null;
+				state: components["schemas"]["WorkerState"];
+				version?: string | null;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -6804,12 +7020,15 @@ export interface components {
 		PlanView: {
 			at: string;
 			clauses: components["schemas"]["ClauseCount"][];
+			declared_chips?: string[];
 			feasible: boolean;
 			held_for_s: number;
 			id: string;
 			offers: components["schemas"]["OfferView"][];
+			purchase?: components["schemas"]["PurchaseView"] | null;
 			reason?: components["schemas"]["ReasonView"] | null;
 			refusals: components["schemas"]["RefusalView"][];
+			starts?: components["schemas"]["StartsView"] | null;
 			took_ms: number;
 			unasked?: number;
 			weights?: {
@@ -7021,10 +7240,23 @@ export interface components {
 			problem: components["schemas"]["PriceProblem"];
 			summary: string;
 		};
-		PricedPlanView: components["schemas"]["PlanView"] & {
+		PricedPlanView: {
+			at: string;
+			clauses: components["schemas"]["ClauseCount"][];
 			declared_chips?: string[];
+			feasible: boolean;
+			held_for_s: number;
+			id: string;
+			offers: components["schemas"]["OfferView"][];
 			purchase?: components["schemas"]["PurchaseView"] | null;
+			reason?: components["schemas"]["ReasonView"] | null;
+			refusals: components["schemas"]["RefusalView"][];
 			starts?: components["schemas"]["StartsView"] | null;
+			took_ms: number;
+			unasked?: number;
+			weights?: {
+				[key: string]: number;
+			} | null;
 		};
 		PricedPool: components["schemas"]["PoolView"] & {
 			class_prices?: {
@@ -7257,8 +7489,32 @@ export interface components {
 			amount_micro: number;
 			currency: string;
 		};
-		ReceiptDetails: components["schemas"]["ReceiptView"] & {
+		ReceiptDetails: {
+			agreed_micro: number;
+			amount_micro: number;
+			billed_ms: number;
+			buyer: string;
+			buyer_member: string;
 			charging?: components["schemas"]["ChargingView"] | null;
+			class: string;
+			correction?: string | null;
+			currency: string;
+			dispute?: components["schemas"]["DisputeView"] | null;
+			evidence?: string | null;
+			free: components["schemas"]["FreeTimeView"][];
+			id: string;
+			kind: string;
+			measure?: components["schemas"]["MeasureView"] | null;
+			metered?: components["schemas"]["MeteredView"] | null;
+			pool: string;
+			price_hour_micro: number;
+			project?: string | null;
+			provider: string;
+			provider_member: string;
+			resource?: string | null;
+			side: components["schemas"]["ReceiptSide"];
+			state: components["schemas"]["ReceiptState"];
+			task: string;
 		};
 		ReceiptDispute: {
 			amount_micro?: number | null;
@@ -7272,6 +7528,7 @@ export interface components {
 			billed_ms: number;
 			buyer: string;
 			buyer_member: string;
+			charging?: components["schemas"]["ChargingView"] | null;
 			class: string;
 			correction?: string | null;
 			currency: string;
@@ -8065,29 +8322,48 @@ export interface components {
 			path?: string | null;
 			sha256: string;
 		};
-		TariffDetails: components["schemas"]["TariffView"] & {
+		TariffDetails: {
+			chip_hour_micro: number;
 			class_prices?: {
 				[key: string]: components["schemas"]["ClassPriceView"];
 			};
-			egress_gib_micro?: number;
-			server_hour_micro?: number;
-			spot?: components["schemas"]["SpotView"] | null;
-			storage_tib_hour_micro?: number;
-		};
-		TariffFile: {
-			text: string;
-		};
-		TariffView: {
-			chip_hour_micro: number;
 			cpu_core_hour_micro: number;
 			currency: string;
+			egress_gib_micro?: number;
 			first_day: string;
 			last_day?: string | null;
 			memory_gib_hour_micro: number;
 			name: string;
 			pool: string;
 			rates: string[];
+			server_hour_micro?: number;
+			spot?: components["schemas"]["SpotView"] | null;
 			state: string;
+			storage_tib_hour_micro?: number;
+			text: string;
+			time_zone: string;
+		};
+		TariffFile: {
+			text: string;
+		};
+		TariffView: {
+			chip_hour_micro: number;
+			class_prices?: {
+				[key: string]: components["schemas"]["ClassPriceView"];
+			};
+			cpu_core_hour_micro: number;
+			currency: string;
+			egress_gib_micro?: number;
+			first_day: string;
+			last_day?: string | null;
+			memory_gib_hour_micro: number;
+			name: string;
+			pool: string;
+			rates: string[];
+			server_hour_micro?: number;
+			spot?: components["schemas"]["SpotView"] | null;
+			state: string;
+			storage_tib_hour_micro?: number;
 			text: string;
 			time_zone: string;
 		};
@@ -8548,11 +8824,13 @@ export interface components {
 			capacity?: components["schemas"]["QuantityView"] | null;
 			chip_model?: string | null;
 			class?: string | null;
+			domain?: string | null;
 			drained: boolean;
 			joined_at: string;
 			name: string;
 			notes: string[];
 			pool: string;
+			rank_address?: string | null;
 			runs: number;
 			runs_images: boolean;
 			server?: number | null;
@@ -9638,7 +9916,9 @@ export interface operations {
 	};
 	artifacts_post: {
 		parameters: {
-			query?: never;
+			query?: {
+				stored_names?: boolean;
+			};
 			header?: never;
 			path?: never;
 		};
@@ -9940,7 +10220,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["MissingWithNaming"];
+					"application/json": components["schemas"]["MissingArtifacts"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -10407,7 +10687,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["Page_CommittedBudget"];
+					"application/json": components["schemas"]["Page_BudgetView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -10435,7 +10715,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["CommittedBudget"];
+					"application/json": components["schemas"]["BudgetView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -10470,7 +10750,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["CommittedBudget"];
+					"application/json": components["schemas"]["BudgetView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -10574,7 +10854,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["Page_DetailedCharge"];
+					"application/json": components["schemas"]["Page_ChargeView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -13415,7 +13695,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["Page_DatedLedgerEntry"];
+					"application/json": components["schemas"]["Page_LedgerEntryView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -15698,7 +15978,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["PricedPlanView"];
+					"application/json": components["schemas"]["PlanView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -18341,7 +18621,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["ReceiptDetails"];
+					"application/json": components["schemas"]["ReceiptView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -20370,7 +20650,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["Page_TariffDetails"];
+					"application/json": components["schemas"]["Page_TariffView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -20396,7 +20676,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["TariffDetails"];
+					"application/json": components["schemas"]["TariffView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -20429,7 +20709,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["TariffDetails"];
+					"application/json": components["schemas"]["TariffView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -20633,6 +20913,7 @@ export interface operations {
 		parameters: {
 			query?: {
 				wait?: boolean;
+				stored_names?: boolean;
 			};
 			header?: never;
 			path: {
@@ -20701,6 +20982,7 @@ export interface operations {
 		parameters: {
 			query?: {
 				checkpoint?: string;
+				stored_names?: boolean;
 			};
 			header?: never;
 			path: {
@@ -20867,7 +21149,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["DocumentWithDigests"];
+					"application/json": components["schemas"]["DocumentView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -22800,7 +23082,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["Page_NetworkedWorker"];
+					"application/json": components["schemas"]["Page_WorkerView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -22826,7 +23108,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["NetworkedWorker"];
+					"application/json": components["schemas"]["WorkerView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -22917,7 +23199,7 @@ export interface operations {
 		};
 		requestBody: {
 			content: {
-				"application/json": components["schemas"]["SetWorkerNetwork"];
+				"application/json": components["schemas"]["WorkerNetwork"];
 			};
 		};
 		responses: {
@@ -22926,7 +23208,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["NetworkedWorker"];
+					"application/json": components["schemas"]["WorkerView"];
 				};
 			};
 			400: components["responses"]["E400"];

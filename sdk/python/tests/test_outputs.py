@@ -75,7 +75,9 @@ def test_an_archive_with_a_stored_name_is_verified_by_its_chunks(tmp_path):
     with tarfile.open(fileobj=content, mode="w") as archive:
         archive.addfile(tarfile.TarInfo("model"))
     tar = content.getvalue()
-    chunk_list = b"".join(hashlib.sha256(part).digest() + len(part).to_bytes(4, "big") for part in (tar[:512], tar[512:]))
+    chunk_list = b"".join(
+        hashlib.sha256(part).digest() + len(part).to_bytes(4, "big") for part in (tar[:512], tar[512:])
+    )
 
     def download(*pieces):
         artifact = Artifact("a.tar", "sha256:0", len(tar), False, ".")

@@ -356,6 +356,12 @@ async fn chunks_outlast_a_start_with_the_wrong_key_and_a_rotation() {
 
 #[tokio::test]
 async fn golden_folder() {
+    golden::exact("messages/folder-layout", &stored_folder(|manifest| manifest.to_version_1().unwrap()));
+    golden::exact("messages/folder-layout-2", &stored_folder(|manifest| manifest));
+}
+
+/// The two names of a fixed folder, the key of its chunk, and its layout.
+fn stored_folder(in_version: fn(FolderManifest) -> FolderManifest) -> Vec<u8> {
     let dir = tempfile::tempdir().unwrap();
     drop(store(&dir, "a"));
     std::fs::write(key_of(&dir, "a"), [7; 32]).unwrap();
@@ -370,11 +376,12 @@ async fn golden_folder() {
     manifest.push(&Entry { content: Content::Link("t".repeat(101).into()), ..entry("link") }).unwrap();
     manifest.push(&Entry { content: Content::File(vec![chunk; 2]), writer: Some(3), ..entry("file") }).unwrap();
     manifest.push(&Entry { content: packed, ..entry("small") }).unwrap();
+    let manifest = in_version(manifest);
     let (digest, _) = chunks.commit_folder(&manifest, Naming::Content).unwrap();
 
     let keys = &kept.objects().keys;
     let name = crate::layout::Folder { salt: keys.salt_of(run(1)), manifest: Arc::new(manifest) }.digest();
     let key = keys.key_of(keys.shared_id(&chunk)).unwrap();
     let layout = kept.open_layout(&digest).unwrap().read(0).unwrap();
-    golden::exact("messages/folder-layout", &[&digest.0[..], &name.0[..], &key.0[..], &layout[..]].concat());
+    [&digest.0[..], &name.0[..], &key.0[..], &layout[..]].concat()
 }
