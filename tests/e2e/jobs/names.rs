@@ -55,9 +55,10 @@ async fn an_output_folder_is_hashed_as_a_tar_only_for_those_who_need_that() {
     assert_eq!(fetched.join("link").metadata().unwrap().len(), 9_000_000);
     assert_eq!(std::fs::read_to_string(fetched.join("small-3")).unwrap(), "3\n");
     assert!(fetched.join("empty").is_dir() && fetched.join("nothing").is_file());
-    let tar = cli(&ring, &["task", "artifacts", id, "d/", "--output", "-"]);
+    let stored_name = folder_digest(task["artifacts"].as_array().unwrap());
+    let tar = download(&client, &stored_name).await;
     let sha256 = ContentDigest::of(&tar);
-    assert_ne!(folder_digest(task["artifacts"].as_array().unwrap()), sha256.to_string());
+    assert_ne!(stored_name, sha256.to_string());
 
     // The next task takes it under its stored name.
     for region in ["r0", "r1"] {
@@ -67,6 +68,11 @@ async fn an_output_folder_is_hashed_as_a_tar_only_for_those_who_need_that() {
         assert_eq!(output(&client, &reader, "out").await.unwrap(), checksum);
     }
     assert_eq!([0, 1].map(|at| stored_count(&ring, at, sha256)), [0, 0]);
+
+    // An audit finds an archive that was printed.
+    assert!(cli(&ring, &["task", "artifacts", id, "d/", "--output", "-"]) == tar);
+    let audit = cli(&ring, &["task", "audit", &sha256.to_string(), "--all"]);
+    assert!(String::from_utf8_lossy(&audit).contains("r1"), "{}", String::from_utf8_lossy(&audit));
 
     // A program that knows only SHA-256 gets one, which outlasts the node and the stored second name.
     let listed = client.get(&format!("/v1/tasks/{id}/artifacts"), Vec::new()).await.unwrap();

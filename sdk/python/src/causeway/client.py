@@ -60,6 +60,7 @@ DOCUMENT_BYTES_MAX = 128 << 10
 LOG_START = "start:0:0"
 CHECKPOINT_POLL_SECONDS = 60
 FAILURE_LINES = 20
+_STORED_NAMES = {"Prefer": "stored-names"}
 
 
 class Client(PlaceCalls, DatasetCalls, TableCalls):
@@ -354,8 +355,9 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         self, task: Task | str, folder: str | os.PathLike[str], *, checkpoint: Checkpoint | int | str | None = None
     ) -> list[Path]:
         """Unpacks the latest checkpoint, or the one with this number or digest, over the files in `folder`."""
-        params = _given(checkpoint=_selector(checkpoint), stored_names=True)
-        found = Checkpoint.parse(self._connection.call_when_ready("GET", _path(task) + "/checkpoint", params=params))
+        params = _given(checkpoint=_selector(checkpoint))
+        path = _path(task) + "/checkpoint"
+        found = Checkpoint.parse(self._connection.call_when_ready("GET", path, params=params, headers=_STORED_NAMES))
         return self._save([Artifact("checkpoint", found.digest, found.size_bytes, False, ".")], Path(folder), None)
 
     def result_copies(self, task: Task | str) -> Json:
@@ -482,8 +484,8 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
 
     def _stored_outputs(self, task: Task | str) -> list[Artifact]:
         """Like `artifacts`, without having the node hash large folders."""
-        params = {"wait": True, "stored_names": True}
-        page = self._connection.call_when_ready("GET", _path(task) + "/artifacts", params=params)
+        path = _path(task) + "/artifacts"
+        page = self._connection.call_when_ready("GET", path, params={"wait": True}, headers=_STORED_NAMES)
         return [Artifact.parse(item) for item in page["items"]]
 
     def _chunk_list(self, artifact: Artifact) -> bytes:

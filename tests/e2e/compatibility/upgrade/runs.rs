@@ -363,6 +363,29 @@ async fn after_the_upgrade_a_job_resumes_on_an_old_worker_and_returns_a_folder()
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the last release's programs: run `make upgrade-test`"]
+async fn todays_client_fetches_a_large_folder_before_and_after_its_node_is_upgraded() {
+    let mut federation = Federation::start().await;
+    let mut document = shell_task("large", "mkdir d; head -c 9000000 /dev/urandom > d/weights", &["r0"]);
+    document["outputs"] = json!([{ "path": "d/" }]);
+    document["resources"]["storage"] = json!("100 MiB");
+    let accepted = submit(&federation.ring.client(0).unwrap(), &document, "large").await.unwrap();
+    let id = accepted["id"].as_str().unwrap();
+    federation.ring.wait_for_state(0, id, "succeeded").await;
+
+    let fetch = |ring: &Ring, name: &str| {
+        let folder = ring.folder().join(name);
+        cli(ring, 0, &["task", "artifacts", id, "--output", folder.to_str().unwrap()]);
+        std::fs::read(folder.join("d/weights")).unwrap()
+    };
+    let before = fetch(&federation.ring, "before");
+    federation.upgrade(0).await;
+
+    assert_eq!(before.len(), 9_000_000);
+    assert!(fetch(&federation.ring, "after") == before);
+}
+
 /// Shows that the gaps are long enough for the other tests to mean something.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the last release's programs: run `make upgrade-test`"]

@@ -1,13 +1,15 @@
 //! `task checkpoint`: lists, shows or downloads a task's checkpoints.
 
 use super::failover::TaskClient;
-use super::files::{fetch_archive, is_stdout, lost_copy};
+use super::files::{fetch_archive, is_stdout, lost_copy, names_for};
 use crate::Context;
+use crate::client::Extra;
 use crate::exit::CliError;
 use crate::output::{Column, Format, Kind, Output, age, bytes, column};
 use cpi::reason::ReasonCode;
 use node_api::tasks::checkpoint::{CheckpointTierView, TaskCheckpointList, TaskCheckpointView};
 use node_api::tasks::{ArtifactView, TaskView};
+use reqwest::Method;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -95,18 +97,22 @@ pub(super) async fn run(context: &Context, arguments: CheckpointArgs) -> Result<
         }
         return output.list(&list.json, COLUMNS, "digest");
     }
-    // A download verifies chunks, so the node need not hash the archive.
-    let query = vec![("checkpoint", at.clone()), ("stored_names", target.is_some().then(|| "true".to_owned()))];
+    let request = || {
+        let query = vec![("checkpoint", at.clone())];
+        // Without a download, the digest is printed for a program to fetch and verify.
+        if target.is_some() { names_for(target.as_deref(), query) } else { Extra { query, ..Extra::default() } }
+    };
     let known = task.status().await?.checkpoint.clone();
     let found = task
         .call(async |client| {
-            let found = when_arrived(output, || client.get_as::<TaskCheckpointView>(&path, query.clone())).await?;
+            let found =
+                when_arrived(output, || client.call_as::<TaskCheckpointView>(Method::GET, &path, request())).await?;
             if let Some(target) = &target {
                 match fetch_archive(client, output, &as_archive(&found), target).await {
                     // The request makes the node fetch another region's copy.
                     Err(error) if lost_copy(&error).is_some() && !is_stdout(target) => {
-                        let request = || client.get_as::<TaskCheckpointView>(&path, query.clone());
-                        let found = when_arrived(output, request).await.map_err(|_| error)?;
+                        let repeat = || client.call_as::<TaskCheckpointView>(Method::GET, &path, request());
+                        let found = when_arrived(output, repeat).await.map_err(|_| error)?;
                         return fetch_archive(client, output, &as_archive(&found), target).await.map(|()| found);
                     }
                     fetched => fetched?,

@@ -363,8 +363,10 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             let task = TaskClient::open(context, &id)?;
             match folder {
                 None => {
-                    let query = || vec![("stored_names", Some("true".to_owned()))];
-                    let page = task.call(async |client| client.get(&task.path("/artifacts"), query()).await).await?;
+                    let path = task.path("/artifacts");
+                    let request = || files::names_for(None, Vec::new());
+                    let page =
+                        task.call(async |client| client.call(reqwest::Method::GET, &path, request()).await).await?;
                     output.list(&page, ARTIFACTS, "path")?;
                     if items(&page).iter().any(|item| item["expired"] == true) {
                         output.say("these outputs have expired, and can no longer be downloaded");

@@ -4,6 +4,7 @@ use super::tasks::task_id;
 use crate::checkpoints::not_ready;
 use crate::service::{TaskError, TaskService};
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
+use axum::http::HeaderMap;
 use cpi::ids::{ContentDigest, TaskId};
 use node_api::page::Page;
 use node_api::problem::ApiError;
@@ -24,25 +25,42 @@ pub struct ArtifactsQuery {
     /// s.
     #[serde(default)]
     pub wait: bool,
-    /// Return the digests under which the outputs are stored. That of a folder of 8 MiB or more need not be a SHA-256:
-    /// verify its archive by `/v1/artifacts/{digest}/chunks`. Otherwise the node first reads such a folder to hash it.
-    #[serde(default)]
-    pub stored_names: bool,
+}
+
+/// A header, since a node of 0.5.0 would refuse an unknown parameter.
+#[derive(Debug, IntoParams)]
+#[into_params(parameter_in = Header)]
+pub struct NamePreference {
+    /// With `stored-names`, return the digests under which folders are stored. From 8 MiB on, those need not be a SHA-256:
+    /// verify the archive by `/v1/artifacts/{digest}/chunks`. Otherwise the node first reads such a folder to hash it.
+    #[param(rename = "Prefer")]
+    prefer: Option<String>,
+}
+
+impl NamePreference {
+    pub fn of(headers: &HeaderMap) -> Self {
+        Self { prefer: headers.get("prefer").and_then(|value| value.to_str().ok()).map(str::to_owned) }
+    }
+
+    pub fn is_stored_names(&self) -> bool {
+        self.prefer.iter().flat_map(|list| list.split(',')).any(|name| name.trim() == "stored-names")
+    }
 }
 
 /// Lists a task's outputs, or those of an array's elements in a folder for each index. Download each from `/v1/artifacts/{digest}`.
 #[utoipa::path(get, path = "/v1/tasks/{id}/artifacts", tag = "tasks",
-    params(("id" = String, Path, description = "The task's id"), ArtifactsQuery),
+    params(("id" = String, Path, description = "The task's id"), ArtifactsQuery, NamePreference),
     responses((status = 200, description = "The outputs", body = Page<ArtifactView>)))]
 pub async fn artifacts(
     Service(service): Service<Arc<TaskService>>,
     Path(id): Path<String>,
     Query(query): Query<ArtifactsQuery>,
+    headers: HeaderMap,
 ) -> Result<Json<Page<ArtifactView>>, ApiError> {
     let id = task_id(&id)?;
     let mut items = stored_outputs(&service, id, query.wait).await?;
 
-    if !query.stored_names && items.iter().any(is_large_folder) {
+    if !NamePreference::of(&headers).is_stored_names() && items.iter().any(is_large_folder) {
         // Only a folder that has arrived can be hashed.
         if !query.wait {
             items = stored_outputs(&service, id, true).await?;

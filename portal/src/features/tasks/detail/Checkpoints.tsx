@@ -82,9 +82,7 @@ export function Checkpoints({ task }: { task: Task }): ReactNode {
                     label={t.one(sequence)}
                     fileName={`checkpoint-${sequence}.tar`}
                     prepare={() =>
-                      http.GET('/v1/tasks/{id}/checkpoint', {
-                        params: { path, query: { checkpoint: digest, stored_names: true } },
-                      })
+                      http.GET('/v1/tasks/{id}/checkpoint', { params: { path, query: { checkpoint: digest } } })
                     }
                   />
                 ),

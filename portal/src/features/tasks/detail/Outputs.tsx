@@ -1,6 +1,6 @@
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
-import { api, type Schema } from '@/api/client';
+import { api, http, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -33,12 +33,15 @@ export function Outputs({ task }: { task: Task }): ReactNode {
   const listed = api.useQuery(
     'get',
     '/v1/tasks/{id}/artifacts',
-    { params: { path: { id: task.id }, query: { stored_names: true } } },
+    { params: { path: { id: task.id }, header: { Prefer: 'stored-names' } } },
     { enabled: task.artifacts.length > 0 },
   );
   const missing = task.missing_outputs?.map(({ path }) => path) ?? [];
   if (task.artifacts.length + missing.length === 0) return null;
 
+  // An audit finds a downloaded archive by its SHA-256 only once the node knows that.
+  const hashArchives = (): Promise<unknown> =>
+    http.GET('/v1/tasks/{id}/artifacts', { params: { path: { id: task.id }, query: { wait: true } } });
   const mayServe = task.origin === region && can('submit', task.project);
   const serveLink = ({ path, archive_of, expired }: Schema['ArtifactView']): ReactNode => {
     const output = archive_of ?? path;
@@ -86,6 +89,7 @@ export function Outputs({ task }: { task: Task }): ReactNode {
                   label={output.archive_of ?? output.path}
                   fileName={fileName(output)}
                   expired={output.expired}
+                  prepare={output.archive_of ? hashArchives : undefined}
                 />
               </span>
             ),

@@ -6,7 +6,7 @@ use super::partial::{self, Download, Downloaded};
 use super::reuse::LocalFiles;
 use super::verifier::Verifier;
 use super::{NAMES_SHOWN, progress};
-use crate::client::{Client, encode};
+use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Output, bytes, ignore_closed_pipe};
 use crate::reply::Reply;
@@ -23,6 +23,7 @@ use futures::stream::BoxStream;
 use indicatif::ProgressBar;
 use node_api::page::Page;
 use node_api::tasks::{ArtifactView, TaskView};
+use reqwest::Method;
 use std::io::{self, Read, Seek as _, Write as _};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -38,6 +39,15 @@ type Pieces = BoxStream<'static, Result<Bytes, CliError>>;
 /// Whether `--output` names standard output.
 pub(crate) fn is_stdout(target: &Path) -> bool {
     target == Path::new("-") || target == Path::new("/dev/stdout")
+}
+
+/// A request for outputs or a checkpoint that are to be written to `target`, or only listed.
+///
+/// Stored names spare the node a pass over each large folder. An archive that is printed gets its SHA-256 all the same,
+/// because an audit may later ask for that.
+pub(crate) fn names_for<'a>(target: Option<&Path>, query: Vec<(&'a str, Option<String>)>) -> Extra<'a> {
+    let preference = (!target.is_some_and(is_stdout)).then(|| ("prefer", "stored-names".to_owned()));
+    Extra { query, headers: preference.into_iter().collect(), body: None }
 }
 
 /// Fails if `--output` names a file.
@@ -76,7 +86,7 @@ pub(crate) async fn fetch_outputs_since(
 ) -> Result<(), CliError> {
     check_target(target)?;
     let task = client.get_as::<TaskView>(&format!("/v1/tasks/{}", encode(id)), Vec::new()).await?;
-    let page = arrived_outputs(client, output, id).await?;
+    let page = arrived_outputs(client, output, id, target).await?;
     if page.items.is_empty() {
         if task.state != "succeeded" {
             let state = &task.state;
@@ -94,7 +104,7 @@ pub(crate) async fn fetch_outputs_since(
     if is_stdout(target) {
         return fetch().await;
     }
-    repairing(output, || async { arrived_outputs(client, output, id).await.map(drop) }, fetch).await
+    repairing(output, || async { arrived_outputs(client, output, id, target).await.map(drop) }, fetch).await
 }
 
 /// The node's description of its damaged copy, if that is why a download failed.
@@ -443,13 +453,16 @@ impl Save {
 
 /// Lists a task's outputs once the node has them. While they are in transit, the node delays each response and then
 /// returns `busy`.
-async fn arrived_outputs(client: &Client, output: &Output, id: &str) -> Result<Reply<Page<ArtifactView>>, CliError> {
+async fn arrived_outputs(
+    client: &Client,
+    output: &Output,
+    id: &str,
+    target: &Path,
+) -> Result<Reply<Page<ArtifactView>>, CliError> {
     let path = format!("/v1/tasks/{}/artifacts", encode(id));
     loop {
-        match client
-            .get_as(&path, vec![("wait", Some("true".to_owned())), ("stored_names", Some("true".to_owned()))])
-            .await
-        {
+        let request = names_for(Some(target), vec![("wait", Some("true".to_owned()))]);
+        match client.call_as(Method::GET, &path, request).await {
             Err(CliError::Problem(problem)) if problem.reason.as_deref() == Some(ReasonCode::Busy.code()) => {
                 output.say(&problem.detail);
                 tokio::time::sleep(Duration::from_secs(problem.retry_after_s.unwrap_or(1))).await;
