@@ -20913,9 +20913,10 @@ export interface operations {
 		parameters: {
 			query?: {
 				wait?: boolean;
-				stored_names?: boolean;
 			};
-			header?: never;
+			header?: {
+				Prefer?: string | null;
+			};
 			path: {
 				id: string;
 			};
@@ -20982,9 +20983,10 @@ export interface operations {
 		parameters: {
 			query?: {
 				checkpoint?: string;
-				stored_names?: boolean;
 			};
-			header?: never;
+			header?: {
+				Prefer?: string | null;
+			};
 			path: {
 				id: string;
 			};
