@@ -64,16 +64,17 @@ mod tests {
         let mut rows = recorded("ALERTS");
         assert!(messages_from(rows.clone()).is_empty());
 
-        for row in &mut rows {
+        // The samples share one id, which real alerts do not.
+        for (id, row) in (1_u64..).zip(&mut rows) {
             row.remove("was_queued");
+            row["alert"]["id"] = id.into();
             row["alert"]["summary"] = "wrong passwords for <@all>".into();
         }
         let messages = messages_from(rows);
 
-        assert_eq!(messages.len(), 2);
-        assert_eq!(messages[0].alert, Some(4));
+        assert_eq!(Vec::from_iter(messages.iter().map(|message| message.alert)), [Some(3), Some(7)]);
         assert!(
-            messages[0].text.starts_with("[Causeway text5] Alert 4 (text6), at text13: wrong passwords for ‹＠all›")
+            messages[0].text.starts_with("[Causeway text5] Alert 3 (text6), at text13: wrong passwords for ‹＠all›")
         );
     }
 }
