@@ -229,6 +229,10 @@ impl<S: Store> Billing<S> {
         match observation {
             Observation::Restarted { .. } => {
                 self.seller.await_reports(book, at);
+                for run in book.live(Side::Buyer).collect::<Vec<_>>() {
+                    crate::rental::end_if_closed(book, run);
+                }
+
                 let open: Vec<RunId> =
                     book.live(Side::Buyer).filter(|run| Subject::of(*run) == Subject::Task).collect();
                 open.into_iter().try_for_each(|run| self.buyer.refresh(book, at, run).map(drop))

@@ -129,6 +129,7 @@ impl<S: Store> Billing<S> {
                 self.buyer.ensure(book, run, partner, facts.as_ref());
                 let before = receipts(book);
                 Buyer::record(book, *signed);
+                crate::rental::end_if_closed(book, run);
                 Ok(receipts(book) != before)
             }
             Document::Statement(signed) => {

@@ -8,6 +8,7 @@
 //! that time, but not beyond a receipt that both have signed.
 
 use crate::allocation::Subject;
+use crate::book::Book;
 use crate::charging::Fact;
 use crate::machine::Billing;
 use crate::money::Currency;
@@ -51,6 +52,21 @@ pub fn is_volume(run: RunId) -> bool {
 /// What `run` is charged for, as the API names it.
 pub fn kind_of(run: RunId) -> &'static str {
     if is_volume(run) { VOLUME } else { Subject::of(run).name() }
+}
+
+/// Ends a loaded period at its buyer if both parties have signed its final receipt.
+///
+/// A restored buyer may get that receipt back for a volume or machine that no longer exists, so that nothing else reports
+/// the period's end. An open period would commit rent for ever.
+pub(crate) fn end_if_closed(book: &mut Book<impl Store>, run: RunId) {
+    let open = book.purchase(run).filter(|purchase| is_rental(run) && purchase.ending.is_none());
+    let closing = open.and_then(|purchase| purchase.receipts.agreed()).filter(|receipt| receipt.is_closing());
+
+    if let Some(at) = closing.map(|receipt| receipt.until)
+        && let Some(purchase) = book.purchase_mut(run)
+    {
+        purchase.ending = Some(Ending { at, wall_ms: None, is_lost: false });
+    }
 }
 
 /// A period of a volume. Start from `default()`, because fields may be added.
@@ -167,6 +183,7 @@ impl<S: Store> Billing<S> {
                 purchase.max_runtime_ms =
                     period.stopped_at.map_or(0, |stop| stop.0.saturating_sub(period.began_at.0).max(1));
             }
+            end_if_closed(book, run);
             return Ok(());
         }
         book.load((run, Side::Provider))?;

@@ -33,24 +33,53 @@ pub fn catch_up(world: &mut World, at: usize) -> usize {
     new
 }
 
-#[test]
-fn a_restored_buyer_keeps_paying_for_its_volume() {
-    let mut world = World::new(0);
-    let volume = TaskId([7; 16]);
-    let mut period = RentalPeriod {
+/// A volume's period that begins now, for one millionth a millisecond.
+fn first_period(world: &World) -> RentalPeriod {
+    RentalPeriod {
         number: 1,
         began_at: world.now,
         pool: "main".into(),
         price_hour_micro: 3_600_000,
         currency: "CNY".into(),
         ..RentalPeriod::default()
-    };
-    let report = |world: &mut World, period: &RentalPeriod| {
-        world.nodes[0].billing.rent(volume, &Rental::From(member(1), "vision".into()), period).unwrap();
-        world.nodes[1].billing.rent(volume, &Rental::To(member(0)), period).unwrap();
-        world.commit(0);
-        world.commit(1);
-    };
+    }
+}
+
+/// Reports a period to its buyer, node 0, and to its provider.
+fn report(world: &mut World, period: &RentalPeriod) {
+    let volume = TaskId([7; 16]);
+    world.nodes[0].billing.rent(volume, &Rental::From(member(1), "vision".into()), period).unwrap();
+    world.nodes[1].billing.rent(volume, &Rental::To(member(0)), period).unwrap();
+    world.commit(0);
+    world.commit(1);
+}
+
+#[test]
+fn a_restored_buyer_commits_no_rent_for_what_was_deleted_after_the_backup() {
+    let mut world = World::new(0);
+    let mut period = first_period(&world);
+    report(&mut world, &period);
+    let backup = world.nodes[0].disk.lock().rows.clone();
+
+    world.pass(5_000);
+    period.ended_at = Some(world.now);
+    report(&mut world, &period);
+    world.pass(10_000);
+
+    world.nodes[0].disk.lock().rows = backup;
+    world.restart(0);
+    assert_eq!(world.nodes[0].billing.rent_ahead(world.now).len(), 1);
+    assert_eq!(catch_up(&mut world, 0), 1);
+    world.pass(10_000);
+
+    assert_eq!(world.nodes[0].billing.rent_ahead(world.now), []);
+    assert_eq!(world.nodes[0].billing.spending(world.now).of("vision", &Currency::new("CNY"), None), 5_000);
+}
+
+#[test]
+fn a_restored_buyer_keeps_paying_for_its_volume() {
+    let mut world = World::new(0);
+    let mut period = first_period(&world);
 
     report(&mut world, &period);
     let backup = world.nodes[0].disk.lock().rows.clone();
