@@ -8,12 +8,14 @@ mod left_behind;
 mod names;
 mod packing;
 pub mod report;
+mod temporary;
 #[cfg(test)]
 mod tests;
 
 pub use cpi::outcome::{executable_marker, executable_outputs};
 pub use ending::{Ending, write_report};
 pub use names::{archive_folder, archive_name, archived_output, is_archive, is_result_of};
+pub use temporary::TemporaryFolder;
 
 use crate::archive::tree::{Folder, Resolved, kind};
 use crate::archive::{ArchiveError, ENTRIES_MAX, Packer, Skipped};

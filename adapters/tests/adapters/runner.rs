@@ -121,6 +121,25 @@ async fn inputs_go_in_and_logs_outputs_and_the_end_come_out() {
 }
 
 #[tokio::test]
+async fn a_log_is_whole_unless_it_exceeds_the_storage() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let gateway = open_gateway(dir.path()).await;
+    for (lines, is_whole) in [(12_000, true), (40_000, false)] {
+        let mut asked = request(&["seq", "-f", "%0999.0f", &lines.to_string()]);
+        asked.need.storage_bytes = 16 << 20;
+        accept(&gateway, &asked);
+        let _runner = start(&gateway, &asked.key, dir.path());
+        assert_eq!(code(&end(&gateway, &asked.key).await), None);
+
+        let written: String = (1..=lines).map(|line| format!("{line:0999}\n")).collect();
+        let kept = log(&gateway, &asked.key, LogStream::Stdout);
+        assert_eq!(kept == written, is_whole, "{} bytes", kept.len());
+        assert!(kept.starts_with(&written[..500_000]) && kept.ends_with(&written[written.len() - 10_000_000..]));
+        assert!(kept.len() < 17 << 20);
+    }
+}
+
+#[tokio::test]
 async fn volumes_of_the_platform_are_found_in_the_runs_folder() {
     let dir = tempfile::tempdir().expect("a folder");
     let gateway = open_gateway(dir.path()).await;
@@ -514,9 +533,11 @@ async fn ranks_start_together_and_form_one_run() {
     assert!(view.state == RunState::Starting && !view.attended, "one alone does not begin: {view:?}");
     let _zero = start_rank(&gateway, &asked.key, dir.path(), 0);
     let end = end(&gateway, &asked.key).await;
-    assert_eq!((end.exit_code, code(&end), end.outputs.len()), (Some(0), None, 2));
-    let report = std::fs::read_to_string(&end.outputs[1].source).expect("a report");
-    assert!(report.contains("rank 1 wrote another version"), "{report}");
+    assert_eq!((end.exit_code, code(&end), end.outputs.len()), (Some(0), None, 3));
+    let variants = std::fs::read_to_string(&end.outputs[1].source).expect("an archive");
+    assert!(variants.starts_with("1/out") && variants.contains("1 of 2, 0 is at"));
+    let report = std::fs::read_to_string(&end.outputs[2].source).expect("a report");
+    assert!(report.contains(".causeway-ranks/1/out"), "{report}");
     let zero = "0 of 2, 0 is at 127.0.0.1\n";
     assert_eq!(std::fs::read_to_string(&end.outputs[0].source).expect("there"), zero);
     let whole = format!("{zero}\n==> rank 1 <==\n1 of 2, 0 is at 127.0.0.1\n");

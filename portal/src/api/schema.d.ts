@@ -597,6 +597,23 @@ export interface paths {
 		};
 		post: operations["datasets_declassify"];
 	};
+	"/v1/datasets/{dataset}/copies": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["datasets_quote_copies"];
+		put: operations["datasets_confirm_copies"];
+	};
+	"/v1/datasets/{dataset}/versions:estimate": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["datasets_quote_upload"];
+	};
 	"/v1/datasets/{dataset}/estimate": {
 		parameters: {
 			query?: never;
@@ -3891,7 +3908,24 @@ export interface components {
 			settings: components["schemas"]["DatasetCacheSettings"];
 			used_bytes: number;
 		};
+		CopyConfirmation: {
+			up_to: components["schemas"]["CostEstimate"][];
+		};
+		CopyQuote: {
+			copies: number;
+			costs: components["schemas"]["CostEstimate"][];
+			expected: components["schemas"]["CostEstimate"][];
+			one_copy?: null | components["schemas"]["OneCopyView"];
+			priced: boolean;
+			regions: string[];
+		};
+		OneCopyCause: "copying" | "no_region" | "unreachable" | "refused" | "budget" | "unconfirmed";
+		OneCopyView: {
+			cause: components["schemas"]["OneCopyCause"];
+			detail: string;
+		};
 		DatasetChargeView: {
+			size_bytes?: number;
 			currency: string;
 			price_hour_micro: number;
 			region: string;
@@ -3903,6 +3937,8 @@ export interface components {
 			region: string;
 		};
 		DatasetView: {
+			one_copy?: null | components["schemas"]["OneCopyView"];
+			up_to?: components["schemas"]["CostEstimate"][] | null;
 			cached_in: string[];
 			charges?: components["schemas"]["DatasetChargeView"][];
 			classifications: string[];
@@ -4595,6 +4631,7 @@ export interface components {
 			price_hour_micro: number;
 			problem?: string | null;
 			project: string;
+			protection?: components["schemas"]["VolumeProtection"] | null;
 			region: string;
 			shared: boolean;
 			size_bytes: number;
@@ -4625,6 +4662,10 @@ export interface components {
 			number: number;
 			source: string;
 			written_at: string;
+		};
+		KilledProcessesView: {
+			commands: string[];
+			count: number;
 		};
 		LeftBehindView: {
 			bytes_max: number;
@@ -4909,6 +4950,7 @@ export interface components {
 			servers: number;
 		};
 		NewDataset: {
+			up_to?: components["schemas"]["CostEstimate"][] | null;
 			classifications?: string[] | null;
 			copies?: number | null;
 			digest?: string | null;
@@ -5884,6 +5926,7 @@ export interface components {
 				price_hour_micro: number;
 				problem?: string | null;
 				project: string;
+				protection?: components["schemas"]["VolumeProtection"] | null;
 				region: string;
 				shared: boolean;
 				size_bytes: number;
@@ -6378,6 +6421,7 @@ export interface components {
 			items: {
 				kept: components["schemas"]["ArtifactView"][];
 				kept_until?: string | null;
+				killed?: components["schemas"]["KilledProcessesView"] | null;
 				left_behind?: components["schemas"]["LeftBehindView"] | null;
 				limits: components["schemas"]["LimitHitView"][];
 				outputs: components["schemas"]["OutputNoteView"][];
@@ -7854,6 +7898,7 @@ export interface components {
 		RunReportView: {
 			kept: components["schemas"]["ArtifactView"][];
 			kept_until?: string | null;
+			killed?: components["schemas"]["KilledProcessesView"] | null;
 			left_behind?: components["schemas"]["LeftBehindView"] | null;
 			limits: components["schemas"]["LimitHitView"][];
 			outputs: components["schemas"]["OutputNoteView"][];
@@ -8107,6 +8152,7 @@ export interface components {
 			priced: boolean;
 			rent: components["schemas"]["CostEstimate"][];
 			size_bytes: number;
+			task?: components["schemas"]["CostEstimate"][];
 		};
 		SnapshotView: {
 			index: number;
@@ -8431,6 +8477,7 @@ export interface components {
 				[key: string]: string;
 			};
 			results_expire_at?: string | null;
+			unfetched?: ("outputs" | "checkpoint" | "left_behind")[];
 			run_ms: number;
 			service?: string | null;
 		};
@@ -8750,7 +8797,18 @@ export interface components {
 		VolumeSize: {
 			size_bytes: number;
 		};
+		VolumeCopies: "empty" | "one_copy" | "other_machine" | "other_region";
+		VolumeProtection: {
+			automatic: boolean;
+			copies: components["schemas"]["VolumeCopies"];
+			costs: components["schemas"]["CostEstimate"][];
+			current: boolean;
+			problem?: string | null;
+			quoted: boolean;
+			snapshot_at?: string | null;
+		};
 		VolumeSnapshotSettings: {
+			automatic?: boolean;
 			classification?: string | null;
 			copies?: number | null;
 			every_s?: number | null;
@@ -11934,6 +11992,95 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	datasets_quote_copies: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["CopyQuote"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_confirm_copies: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["CopyConfirmation"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_quote_upload: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewDataset"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["CopyQuote"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	datasets_estimate: {

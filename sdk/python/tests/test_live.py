@@ -130,6 +130,15 @@ def test_a_running_task_is_measured(client):
     assert usage.summary.chip_load_permille is None
 
 
+def test_outputs_names_what_is_left_behind_and_what_was_killed(client, tmp_path, caplog):
+    document = {"name": "careless", "run": "echo w > $TMPDIR/model; sleep 600 >/dev/null 2>&1 &"}
+    task = client.wait(client.submit(document), timeout=120)
+    assert client.outputs(task, tmp_path) == []
+    assert caplog.text.count(".causeway-tmp/model") == caplog.text.count("sleep 600") == 1
+    assert client.reports(task)[0].killed.commands == ["sleep 600"]
+    assert tmp_path / ".causeway-tmp/model" in client.left_behind(task, tmp_path)
+
+
 def test_work_continues_from_a_checkpoint_and_nothing_is_dropped_until_it_is_deleted(client, tmp_path, caplog):
     run = "mkdir -p state; test -e state/a || { echo 1 > state/a; exit 3; }; cp state/a model"
     document = {"name": "resumed", "workdir": tmp_path, "run": run, "checkpoint": "state"}
@@ -140,6 +149,7 @@ def test_work_continues_from_a_checkpoint_and_nothing_is_dropped_until_it_is_del
     task = client.wait(client.retry(failed, max_runtime="2h"), timeout=120)
     assert client.purchase(task).max_runtime_s == 7200
     assert "not outputs" in caplog.text
+    assert "model" in [file.path for file in client.reports(task)[-1].left_behind]
     assert tmp_path / "model" in client.left_behind(task, tmp_path)
     client.delete_results(failed)
     with pytest.raises(ApiError, match="deleted"):
@@ -215,6 +225,9 @@ def test_a_volume_keeps_files_between_tasks(client):
     assert client.volumes.create("kept", 0.5, dry_run=True).size_bytes == 1 << 29
     assert not list(client.volumes)
     assert client.volumes.create("kept", 0.01).state == "ready"
+    assert client.volumes.get("kept").copies == "empty"
+    assert client.volumes.estimate_snapshots("kept")["kept"] == 2
+    client.volumes.configure_snapshots("kept", automatic=True)
     for count in "12":
         task = client.wait(client.submit({"name": "v", "run": "echo >> v/n; wc -l < v/n", "volumes": ["kept:v"]}))
         assert client.logs(task).strip() == count
@@ -236,7 +249,10 @@ def test_a_dataset_is_uploaded_read_written_and_downloaded(client, tmp_path):
     for name, content in files.items():
         (source / name).write_bytes(content)
     (source / "deep/big.bin").chmod(0o755)
-    first = client.put_dataset("words", source)
+    quote = client.quote_dataset("words", 400_000)
+    first = client.put_dataset("words", source, up_to=quote)
+    assert quote.priced and client.quote_dataset(first).priced
+    assert first.one_copy or len(first.stored_in) == 2
     assert client.put_dataset("words", source).reference == first.reference == "words@1"
     assert client.put_dataset("words", source / "a.txt").version == 2
 

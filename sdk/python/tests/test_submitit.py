@@ -56,6 +56,27 @@ def test_a_checkpointable_callable_is_requeued_with_its_state_and_files(executor
     assert job.download() == [Path("weights")]
 
 
+def test_a_requeued_callable_finds_its_folders_without_naming_them(executor):
+    class Trainer(submitit.helpers.Checkpointable):
+        def __call__(self):
+            files = [Path("state.pt"), submitit.JobEnvironment().paths.folder / "state.pt"]
+            if not files[0].exists():
+                for file in files:
+                    file.write_text("saved")
+                signal.raise_signal(signal.SIGTERM)
+            return [file.read_text() for file in files]
+
+    job = executor.submit(Trainer())
+    assert job.result() == ["saved", "saved"]
+    assert Path("got/state.pt") in job.download("got")
+
+
+def test_a_job_without_outputs_downloads_what_it_wrote(executor):
+    job = executor.submit(lambda: Path("model.pt").write_text("trained"))
+    assert Path("got/model.pt") in job.download("got")
+    assert Path("got/model.pt").read_text() == "trained"
+
+
 def test_each_task_of_a_server_has_its_rank_and_no_files_of_earlier_jobs(executor):
     def describe():
         torch = submitit.helpers.TorchDistributedEnvironment().export()

@@ -216,3 +216,32 @@ async fn torchrun_trains_on_two_machines_without_options() {
     );
     assert!([0, 1].iter().all(|rank| logs.contains(&format!("rank {rank} from step 100: [3.0, -2.0]"))), "{logs}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_ranks_single_files_and_temporary_files_can_be_downloaded() {
+    let (ring, _port) = one_node().await;
+    let _machines = ["a", "b"].map(|name| Machine::join(&ring, name, &invite(&ring)));
+    expect(&ring, "a:ready:0 b:ready:0", 2).await;
+    let script =
+        "r=$CAUSEWAY_RANK; echo $r > rows; echo same > same; (echo $r; seq 1500000) | tee large > $TMPDIR/shard-$r";
+    let mut task = shell_task("rows", script, &[]);
+    task["ranks"] = json!(2);
+    task["resources"]["storage"] = json!("100 MiB");
+    task["outputs"] = json!(["rows", "same", "large"]);
+
+    let task = submit(&ring.client(0).unwrap(), &task, "rows").await.unwrap();
+    let id = task["id"].as_str().unwrap();
+    succeeded(&ring, id).await;
+    ok(&ring, &format!("task artifacts {id} --output got"));
+    ok(&ring, &format!("task artifacts {id} left-behind --output got"));
+
+    let read = |path: &str| std::fs::read_to_string(ring.folder().join("got").join(path)).ok();
+    let first_line = |path| read(path).map(|text| text.lines().next().unwrap().to_owned());
+    for (rank, paths) in [
+        ("0", ["rows", "large", ".causeway-tmp/shard-0"]),
+        ("1", [".causeway-ranks/1/rows", ".causeway-ranks/1/large", ".causeway-tmp/shard-1"]),
+    ] {
+        assert_eq!(paths.map(first_line), [rank; 3].map(|line| Some(line.to_owned())), "{paths:?}");
+    }
+    assert_eq!(read(".causeway-ranks/1/same"), None);
+}

@@ -1,8 +1,12 @@
 //! URL inputs and S3 outputs, against SeaweedFS. The test reads and writes objects through its filer, not through S3.
 
-use cpi::ids::ContentDigest;
+use adapter_files::ranks::Rank;
+use adapter_files::remote::{Settings, UploadingRun, upload_of_rank};
+use cpi::ids::{ContentDigest, Epoch, Fence, MemberId, TaskId};
+use cpi::run::RunId;
+use cpi::task::job::Upload;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, history, output, shell_task, submit, until};
-use e2e::s3::{S3Server, SECRET};
+use e2e::s3::{KEY_ID, S3Server, SECRET};
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
@@ -166,4 +170,61 @@ async fn objects_move_between_the_store_and_a_run_with_the_runs_own_rights() {
         assert_ends(&ring, unwritten, "output_missing", "*.pt"),
         assert_ends(&ring, small, "start_failed", "`storage`"),
     );
+}
+
+/// Uploads `content` to `s3://results/KEY` as a run of `task` would whose fence is above any that the ring gives.
+async fn upload_as_successor(server: &S3Server, task: TaskId, rank: Option<u32>, key: &str, content: Vec<u8>) {
+    let fence = Fence { epoch: Epoch { counter: 99, member: MemberId(1) }, attempt: 1 };
+    let env =
+        [("AWS_ENDPOINT_URL", server.url().as_str()), ("AWS_ACCESS_KEY_ID", KEY_ID), ("AWS_SECRET_ACCESS_KEY", SECRET)]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let run = UploadingRun { key: RunId { task, fence }, job: task, lease_until: Arc::default() };
+    let settings = Settings { env: env.into(), run: Some(run), ..Settings::default() };
+    let upload = Upload { path: "file".to_owned(), to: format!("s3://results/{key}"), optional: false };
+
+    let send = move || {
+        let root = tempfile::tempdir().unwrap();
+        let rank = rank.map(Rank::begin);
+        std::fs::write(root.path().join("file"), content).unwrap();
+        upload_of_rank(root.path(), &[upload], rank, &settings, &mut |_| (), &|_| ())
+    };
+    tokio::task::spawn_blocking(send).await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_a_superseded_run_nor_another_rank_replaces_an_object() {
+    let server = S3Server::start().unwrap();
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    server.create_bucket("results").await.unwrap();
+    for (name, value) in
+        [("AWS_ENDPOINT_URL", &*server.url()), ("AWS_ACCESS_KEY_ID", KEY_ID), ("AWS_SECRET_ACCESS_KEY", SECRET)]
+    {
+        set_secret(&ring, name, value);
+    }
+
+    // The run keeps its lease and learns of no successor, like one whose backend cannot freeze it.
+    let mut old = task("echo old > model; echo waiting; until [ -e go ]; do sleep 0.05; done", json!([]));
+    old["outputs"] = json!([{ "path": "model", "to": "s3://results/model" }]);
+    let client = ring.client(0).unwrap();
+    let accepted = submit(&client, &old, "old").await.unwrap();
+    let id = accepted["id"].as_str().unwrap();
+    ring.wait_for_output(0, &format!("task logs {id}"), "waiting").await;
+    upload_as_successor(&server, id.parse().unwrap(), None, "model", b"new".into()).await;
+    command(&ring.nodes[0].data_dir, &["exec", id, "--", "touch", "go"]).unwrap().output().unwrap();
+
+    let done = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
+    assert!(done["reason"]["detail"].as_str().is_some_and(|detail| detail.contains("a later run")), "{done}");
+    assert_eq!(server.get("results/model").await.unwrap(), b"new");
+
+    // Rank 0 comes last, and has the server copy a whole object and one in parts.
+    for (name, length) in [("small 章", 10), ("large", 17 << 20)] {
+        for rank in [1, 2, 0] {
+            upload_as_successor(&server, TaskId([1; 16]), Some(rank), &format!("p/{name}"), vec![rank as u8; length])
+                .await;
+        }
+        for (rank, folder) in (0..).zip(["p", "p/.causeway-ranks/1", "p/.causeway-ranks/2"]) {
+            let content = server.get(&format!("results/{folder}/{name}")).await.unwrap();
+            assert!(content == vec![rank; length], "{folder}/{name}");
+        }
+    }
 }

@@ -72,4 +72,13 @@ async fn all_that_a_run_wrote_can_be_fetched() {
     let id = line.split(' ').next().unwrap();
     assert_eq!(print(id, "model.pt"), "w\n");
     assert_eq!(cli(&ring, &format!("task artifacts {id} -o name")).0, "", "they are not outputs");
+    assert!(!cli(&ring, &format!("task status {id}")).1.contains("killed"));
+
+    // Without a workdir, below /tmp, and with work in the background.
+    let script = "mkdir $TMPDIR/tuned; seq 150000 > $TMPDIR/tuned/model; nohup sleep 600 >/dev/null 2>&1 &";
+    let id = start(&ring, "careless", script, json!([])).await;
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
+    let (_, messages) = cli(&ring, &format!("task status {id}"));
+    assert!(messages.contains("a background process was killed when the command ended: `sleep 600`"), "{messages}");
+    assert!(print(&id, ".causeway-tmp/tuned/model").ends_with("\n150000\n"), "{messages}");
 }

@@ -3,6 +3,7 @@
 pub mod devices;
 pub mod fabric;
 pub mod fullness;
+pub mod leftovers;
 pub mod load;
 pub mod port;
 pub mod termination;

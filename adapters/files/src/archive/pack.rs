@@ -225,7 +225,7 @@ impl<'a, 's> Packer<'a, 's> {
             Target::Snapshot(snapshot) => {
                 let is_inherited = self.rank.is_some_and(|rank| !rank.has_written(change_time(&meta)));
                 let entry = Entry { is_inherited, ..entry_of(path, &meta) };
-                snapshot.add_final(entry, &file, meta.len(), &folder.path().join(name))
+                snapshot.add_final(entry, &file, meta.len(), &folder.absolute_path().join(name))
             }
         };
         added.map_err(ArchiveError::Write)?;

@@ -74,6 +74,12 @@ impl Folder {
         &self.0.path
     }
 
+    /// [`Self::path`], below the root's own.
+    #[cfg(target_os = "linux")]
+    pub fn absolute_path(&self) -> PathBuf {
+        self.0.root.join(self.path())
+    }
+
     pub fn depth(&self) -> usize {
         self.0.depth
     }

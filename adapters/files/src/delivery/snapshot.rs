@@ -52,6 +52,11 @@ impl<'a> Snapshot<'a> {
         self.folder.add(entry)
     }
 
+    /// Adds a file whose content is in memory.
+    pub fn add_bytes(&mut self, entry: Entry, mut bytes: &[u8]) -> io::Result<()> {
+        self.folder.add_file(entry, &mut bytes)
+    }
+
     /// Adds the first `length` bytes of a file that may change later. If the file system can, it clones the file.
     #[cfg(target_os = "linux")]
     pub fn add_changing(&mut self, entry: Entry, file: &File, length: u64) -> io::Result<()> {
@@ -81,7 +86,7 @@ impl<'a> Snapshot<'a> {
         Ok(rustix::fs::ioctl_ficlone(&clone, file).is_ok().then_some(clone))
     }
 
-    /// Adds a file that stays as it is at `path`, which is relative to the run's folder and has no links. A small
+    /// Adds a file that stays as it is at `path`, which is absolute or in the run's folder, and has no links. A small
     /// one is copied into a pack if the disk has the space.
     pub fn add_final(&mut self, entry: Entry, file: &File, length: u64, path: &Path) -> io::Result<()> {
         if length == 0 || (length < CHUNK_BYTES_MIN as u64 && self.claim_packed(length)) {

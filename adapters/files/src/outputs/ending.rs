@@ -4,8 +4,8 @@
 use super::inputs::{Inputs, Sources};
 use super::left_behind::{self, Covered};
 use super::packing::Packing;
-use super::report::{LEFT_BEHIND_OUTPUT, NoteKind, REPORT_OUTPUT, Report};
-use super::{Collected, Collector, is_result_of};
+use super::report::{KilledProcesses, LEFT_BEHIND_OUTPUT, NoteKind, REPORT_OUTPUT, Report};
+use super::{Collected, Collector, TemporaryFolder, is_result_of};
 use crate::delivery::content_bytes;
 use crate::limits::LimitHit;
 use crate::ranks::Rank;
@@ -40,6 +40,10 @@ pub struct Ending {
     pub keeps_uploads: bool,
     /// The limits that the run hit.
     pub limits: Vec<LimitHit>,
+    /// The processes that outlived its command.
+    pub killed: Option<KilledProcesses>,
+    /// Where else it may have left files.
+    pub temporary: Vec<TemporaryFolder>,
     /// The paths of its scratch volumes.
     pub volumes: Vec<String>,
     /// Bounds the total length of the outputs' files, including holes, and separately that of the files left behind.
@@ -68,6 +72,8 @@ impl Ending {
             upload_failure: None,
             keeps_uploads: false,
             limits: Vec::new(),
+            killed: None,
+            temporary: Vec::new(),
             volumes: Vec::new(),
             file_bytes_max: u64::MAX,
             sent_bytes_max: u64::MAX,
@@ -76,7 +82,8 @@ impl Ending {
         }
     }
 
-    /// Records which files are inputs. Call this just before the command starts. Blocking.
+    /// Records which files are inputs. Call this before a checkpoint's paths and outputs are moved to their places, so
+    /// that what an earlier run wrote counts as the job's own. Blocking.
     pub fn record_inputs(&self) {
         // A node that asks for no report could not explain why an output is absent.
         if self.wants(REPORT_OUTPUT) {
@@ -86,13 +93,13 @@ impl Ending {
 
         if self.wants(LEFT_BEHIND_OUTPUT) {
             // After a failure the inputs are kept too.
-            let _ = left_behind::write_baseline(&self.work, &self.archives);
+            let _ = left_behind::write_baseline(&self.work, &self.temporary, &self.archives);
         }
     }
 
     /// Collects the files. The result's `failure` is the run's reason. Blocking.
     pub fn collect(self) -> Collected {
-        let mut report = Report { limits: self.limits.clone(), ..Report::default() };
+        let mut report = Report { limits: self.limits.clone(), killed: self.killed.clone(), ..Report::default() };
         // A node that asks for no report does not accept uploads as outputs either.
         let unsent = if self.wants(REPORT_OUTPUT) { self.unsent() } else { Vec::new() };
         let is_declared = |output: &&RunOutput| ![REPORT_OUTPUT, LEFT_BEHIND_OUTPUT].contains(&output.path.as_str());
@@ -113,7 +120,7 @@ impl Ending {
         if self.wants(LEFT_BEHIND_OUTPUT) {
             let (covered, bytes_max) = (self.covered(&wanted, &all), bytes_left.min(self.file_bytes_max));
             if let Some((summary, archive)) =
-                left_behind::collect(packing, &covered, self.checkpoint.as_deref(), bytes_max)
+                left_behind::collect(packing, &self.temporary, &covered, self.checkpoint.as_deref(), bytes_max)
             {
                 report.left_behind = Some(summary);
                 all.found.extend(archive);
@@ -166,9 +173,14 @@ impl Ending {
     /// Reports what the uploads left out. Returns whether any of them goes to the origin instead.
     fn note_uploads(&self, unsent: &[(&Upload, String)], all: &mut Collected, report: &mut Report) -> bool {
         for event in &self.upload_events {
-            if let (UploadOutcome::Skipped(why), Some(upload)) = (&event.outcome, self.uploads.get(event.index)) {
-                report.note(&upload.path, NoteKind::EntrySkipped, why);
-                all.warnings.push(format!("output {}: not uploaded: {why}", upload.path));
+            let Some(upload) = self.uploads.get(event.index) else { continue };
+            match &event.outcome {
+                UploadOutcome::Skipped(why) => {
+                    report.note(&upload.path, NoteKind::EntrySkipped, why);
+                    all.warnings.push(format!("output {}: not uploaded: {why}", upload.path));
+                }
+                UploadOutcome::RanksDiffer(detail) => report.note(&upload.path, NoteKind::RanksDiffer, detail),
+                _ => {}
             }
         }
         let mut is_returned = false;
@@ -189,9 +201,12 @@ impl Ending {
     fn covered(&self, wanted: &[RunOutput], all: &Collected) -> Covered {
         let is_returned = |path: &&String| all.found.iter().any(|found| is_result_of(path, &found.path));
         let returned = wanted.iter().map(|output| &output.path).filter(is_returned);
-        // Rank 0 may replace what another rank has uploaded.
+        // On a store that cannot compare or copy, a rank may replace what another has uploaded.
         let keeps_uploads = self.keeps_uploads || self.rank.is_some_and(|rank| rank.number > 0);
+        let is_guarded =
+            |index| !self.upload_events.contains(&UploadEvent { index, outcome: UploadOutcome::Unguarded });
         let sent = self.upload_events.iter().filter(|event| !keeps_uploads && event.outcome == UploadOutcome::Sent);
+        let sent = sent.filter(|event| is_guarded(event.index));
         let sent = sent.filter_map(|event| Some(&self.uploads.get(event.index)?.path));
         // After a success, the checkpoint folder often holds the final model.
         let saved = self.checkpoint.iter().filter(|_| all.failure.is_some());

@@ -1,10 +1,12 @@
-//! Finds and packs the files that a command created or changed and that no output covers.
+//! Finds and packs the files that a command created or changed and that no output covers, in its folder and in its
+//! temporary folders.
 //!
 //! The files are compared with a list made before the command, not with a time: inputs keep their modification times,
 //! and a shared file system has its own clock.
 
 use super::packing::Packing;
 use super::report::{LEFT_BEHIND_OUTPUT, LeftBehind, LeftFile};
+use super::temporary::TemporaryFolder;
 use crate::archive::tree::{Folder, kind};
 use crate::archive::{ArchiveError, ENTRIES_MAX};
 use crate::folder::{Pattern, is_pattern};
@@ -34,6 +36,8 @@ const HOME_NAMES: &str = ".aws .bash_history .cargo .causeway .conda .config .cu
     .huggingface .ipython .kaggle .keras .local .m2 .netrc .npm .nv .python_history .rustup .ssh .triton .wget-hsts";
 /// Caches at any depth.
 const CACHE_NAMES: [&str; 4] = [".cache", ".git", "__pycache__", "node_modules"];
+/// Where the parts of a restored checkpoint wait until they are moved. Their files are no inputs.
+const RESTORED_NAMES: [&str; 2] = [crate::checkpoint::RESTORED_ASIDE, crate::folder::SAVED_OUTPUTS];
 /// Entries that mark their folder as a cache or as an installed environment.
 const CACHE_MARKERS: [&str; 3] = ["CACHEDIR.TAG", "pyvenv.cfg", "conda-meta"];
 
@@ -63,14 +67,45 @@ impl Covered {
     }
 }
 
-/// Visits each regular file that is neither covered nor in a cache, breadth first, so that a huge data set cannot hide a
+/// Searches the run's folder, and then its temporary folders. Returns the first reason why a folder was not searched.
+fn walk_all<'a>(
+    work: &Path,
+    temporary: &'a [TemporaryFolder],
+    covered: &Covered,
+    mut visit: impl FnMut(Option<&'a TemporaryFolder>, PathBuf, &Stat),
+) -> Option<ArchiveError> {
+    let is_uncovered = |path: &Path, stat: &Stat| !covered.contains(path, kind(stat) == FileType::Directory);
+    let mut problem = None;
+    if !covered.paths.contains(Path::new("")) {
+        problem = walk(work, is_uncovered, |path, stat| visit(None, path, stat));
+    }
+
+    // A runner's folder, with its logs and spools, is often below `/tmp`.
+    let own = work.parent().unwrap_or(work);
+    for folder in temporary.iter().filter(|folder| folder.root.exists()) {
+        let includes = |path: &Path, stat: &Stat| {
+            let is_folder = kind(stat) == FileType::Directory;
+            // Empty files there are locks and markers.
+            let has_content = if is_folder { folder.root.join(path) != own } else { stat.st_size > 0 };
+            has_content && folder.includes(path, is_folder, stat.st_uid)
+        };
+        let found = walk(&folder.root, includes, |path, stat| visit(Some(folder), path, stat));
+        problem = problem.or(found);
+    }
+    problem
+}
+
+/// Visits each regular file that is included and not in a cache, breadth first, so that a huge data set cannot hide a
 /// model at the top. Returns the first reason why a folder was not searched.
-fn walk(work: &Path, covered: &Covered, mut visit: impl FnMut(PathBuf, &Stat)) -> Option<ArchiveError> {
+fn walk(
+    root: &Path,
+    includes: impl Fn(&Path, &Stat) -> bool,
+    mut visit: impl FnMut(PathBuf, &Stat),
+) -> Option<ArchiveError> {
     let mut folders = std::collections::VecDeque::from([PathBuf::new()]);
-    folders.retain(|top| !covered.paths.contains(top));
     let (mut visits, mut problem) = (0, None);
     while let Some(path) = folders.pop_front() {
-        let opened = Folder::root(work).and_then(|root| root.folder(&path));
+        let opened = Folder::root(root).and_then(|root| root.folder(&path));
         let (names, folder) = match opened.and_then(|folder| Ok((folder.list(ENTRIES_MAX)?, folder))) {
             Ok(listed) => listed,
             Err(error) => {
@@ -87,13 +122,13 @@ fn walk(work: &Path, covered: &Covered, mut visit: impl FnMut(PathBuf, &Stat)) -
             continue;
         }
         for name in names {
-            let is_cache = CACHE_NAMES.iter().any(|cache| name == *cache)
+            let is_cache = CACHE_NAMES.iter().chain(&RESTORED_NAMES).any(|cache| name == *cache)
                 || (is_top && HOME_NAMES.split(' ').any(|own| name == own));
             let Some(stat) = folder.stat(&name).ok().filter(|_| !is_cache) else { continue };
             let path = path.join(name);
             match kind(&stat) {
-                FileType::Directory if !covered.contains(&path, true) => folders.push_back(path),
-                FileType::RegularFile if !covered.contains(&path, false) => visit(path, &stat),
+                FileType::Directory if includes(&path, &stat) => folders.push_back(path),
+                FileType::RegularFile if includes(&path, &stat) => visit(path, &stat),
                 _ => {}
             }
         }
@@ -107,15 +142,18 @@ fn fingerprint(stat: &Stat) -> [u8; 8] {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(version).to_be_bytes()
 }
 
-pub(super) fn write_baseline(work: &Path, archives: &Path) -> io::Result<()> {
+pub(super) fn write_baseline(work: &Path, temporary: &[TemporaryFolder], archives: &Path) -> io::Result<()> {
     let mut versions = Vec::new();
-    walk(work, &Covered::default(), |_, stat| versions.push(fingerprint(stat)));
+    walk_all(work, temporary, &Covered::default(), |_, _, stat| versions.push(fingerprint(stat)));
     versions.sort_unstable();
     std::fs::create_dir_all(archives)?;
     std::fs::write(archives.join(BASELINE), versions.as_flattened())
 }
 
-struct NewFile {
+struct NewFile<'a> {
+    /// `None` for the run's folder.
+    temporary: Option<&'a TemporaryFolder>,
+    /// Its name in the archive.
     path: PathBuf,
     size_bytes: u64,
     /// Seconds and nanoseconds.
@@ -123,15 +161,17 @@ struct NewFile {
     is_kept: bool,
 }
 
-/// Packs as many new files as fit in `bytes_max`, the latest first. Returns `None` if there is no new file.
+/// Packs as many new files as fit in `bytes_max`, the latest first and temporary ones last. Returns `None` if there is no
+/// new file.
 pub(super) fn collect(
     packing: Packing<'_>,
+    temporary: &[TemporaryFolder],
     covered: &Covered,
     checkpoint: Option<&str>,
     bytes_max: u64,
 ) -> Option<(LeftBehind, Option<OutputFound>)> {
     let Packing { work, archives, .. } = packing;
-    let (mut summary, mut files) = find(work, archives, covered);
+    let (mut summary, mut files) = find(work, temporary, archives, covered);
     if files.is_empty() {
         return None;
     }
@@ -139,7 +179,7 @@ pub(super) fn collect(
     let free = rustix::fs::statvfs(archives).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
     summary.bytes_max = bytes_max.min(BYTES_MAX).min(free / 2);
     let mut bytes_left = summary.bytes_max.saturating_sub(HEADER_BYTES);
-    files.sort_by_key(|file| Reverse(file.modified));
+    files.sort_by_key(|file| (file.temporary.is_some(), Reverse(file.modified)));
     for file in &mut files {
         if let Some(left) = bytes_left.checked_sub(file.size_bytes + HEADER_BYTES + file.path.as_os_str().len() as u64)
         {
@@ -147,17 +187,18 @@ pub(super) fn collect(
         }
     }
     keep_largest(&mut files);
-    let named = |file: &NewFile| LeftFile {
+    let named = |file: &NewFile<'_>| LeftFile {
         path: file.path.to_string_lossy().into_owned(),
         size_bytes: file.size_bytes,
         kept: file.is_kept,
     };
 
     // The shards of a checkpoint must not hide the other files.
-    let is_saved = |file: &&NewFile| checkpoint.is_some_and(|folder| file.path.starts_with(folder));
-    let (saved, others): (Vec<&NewFile>, Vec<&NewFile>) = files.iter().partition(is_saved);
+    let is_saved = |file: &&NewFile<'_>| checkpoint.is_some_and(|folder| file.path.starts_with(folder));
+    let (saved, mut others): (Vec<&NewFile<'_>>, Vec<&NewFile<'_>>) = files.iter().partition(is_saved);
     summary.checkpoint_files = saved.len() as u64;
     summary.checkpoint_bytes = saved.iter().map(|file| file.size_bytes).fold(0, u64::saturating_add);
+    others.sort_by_key(|file| Reverse(file.size_bytes));
     summary.largest = others.into_iter().chain(saved).take(NAMED_MAX).map(named).collect();
     summary.largest.sort_by_key(|file| Reverse(file.size_bytes));
 
@@ -168,19 +209,25 @@ pub(super) fn collect(
     Some((summary, archive))
 }
 
-fn find(work: &Path, archives: &Path, covered: &Covered) -> (LeftBehind, Vec<NewFile>) {
+fn find<'a>(
+    work: &Path,
+    temporary: &'a [TemporaryFolder],
+    archives: &Path,
+    covered: &Covered,
+) -> (LeftBehind, Vec<NewFile<'a>>) {
     // Without a baseline the inputs count as new, which loses nothing.
     let baseline = std::fs::read(archives.join(BASELINE)).unwrap_or_default();
     let (baseline, _) = baseline.as_chunks::<8>();
     let (mut summary, mut files) = (LeftBehind::default(), Vec::new());
-    let problem = walk(work, covered, |path, stat| {
+    let problem = walk_all(work, temporary, covered, |temporary, path, stat| {
         if baseline.binary_search(&fingerprint(stat)).is_ok() {
             return;
         }
         let (size_bytes, modified) = (stat.st_size.unsigned_abs(), (stat.st_mtime.into(), stat.st_mtime_nsec.into()));
         summary.files += 1;
         summary.size_bytes = summary.size_bytes.saturating_add(size_bytes);
-        files.push(NewFile { path, size_bytes, modified, is_kept: false });
+        let path = Path::new(temporary.map_or("", |folder| folder.name)).join(path);
+        files.push(NewFile { temporary, path, size_bytes, modified, is_kept: false });
         if files.len() == 2 * FILES_MAX {
             keep_largest(&mut files);
         }
@@ -191,16 +238,24 @@ fn find(work: &Path, archives: &Path, covered: &Covered) -> (LeftBehind, Vec<New
     (summary, files)
 }
 
-fn keep_largest(files: &mut Vec<NewFile>) {
-    files.sort_by(|a, b| b.size_bytes.cmp(&a.size_bytes).then_with(|| a.path.cmp(&b.path)));
+/// Temporary files, such as an unpacked data set, give way to those of the run's folder.
+fn keep_largest(files: &mut Vec<NewFile<'_>>) {
+    let order = |file: &NewFile<'_>| (file.temporary.is_some(), Reverse(file.size_bytes));
+    files.sort_by(|a, b| order(a).cmp(&order(b)).then_with(|| a.path.cmp(&b.path)));
     files.truncate(FILES_MAX);
 }
 
-fn pack(packing: Packing<'_>, files: &[NewFile], summary: &mut LeftBehind) -> Result<OutputFound, ArchiveError> {
+fn pack(packing: Packing<'_>, files: &[NewFile<'_>], summary: &mut LeftBehind) -> Result<OutputFound, ArchiveError> {
     let root = Folder::root(packing.work)?;
     let (packed, found) =
         packing.folder(PartName::LeftBehind, LEFT_BEHIND_OUTPUT, summary.bytes_max, u64::MAX, &|packer| {
-            files.iter().try_for_each(|file| packer.add_target(&root, file.path.as_os_str(), &file.path))
+            files.iter().try_for_each(|file| {
+                let Some(folder) = file.temporary else {
+                    return packer.add_target(&root, file.path.as_os_str(), &file.path);
+                };
+                let below = file.path.strip_prefix(folder.name).unwrap_or(&file.path);
+                packer.add_target(&Folder::root(&folder.root)?, below.as_os_str(), &file.path)
+            })
         })?;
     (summary.kept_files, summary.kept_bytes) = (packed.entries, packed.bytes);
     if let Some(skipped) = packed.skipped.into_iter().next() {

@@ -23,6 +23,9 @@ pub const REPORT_BYTES_MAX: u64 = 4 << 20;
 /// Notes of each kind. The run's standard error has the rest.
 const NOTES_MAX: usize = 100;
 const DETAIL_CHARS_MAX: usize = 600;
+/// Killed processes that are named.
+const COMMANDS_MAX: usize = 10;
+const COMMAND_CHARS_MAX: usize = 200;
 
 /// The report of one run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +35,9 @@ pub struct Report {
     pub outputs: Vec<OutputNote>,
     /// The limits that the run hit.
     pub limits: Vec<LimitHit>,
+    /// The processes that were still running when the command ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub killed: Option<KilledProcesses>,
     /// New and changed files that are no declared output.
     pub left_behind: Option<LeftBehind>,
     /// The archive of those files.
@@ -41,7 +47,7 @@ pub struct Report {
 impl Report {
     /// Whether there is nothing to report.
     pub fn is_empty(&self) -> bool {
-        self.outputs.is_empty() && self.limits.is_empty() && self.left_behind.is_none()
+        self.outputs.is_empty() && self.limits.is_empty() && self.killed.is_none() && self.left_behind.is_none()
     }
 
     /// Records that the provider has stored the archive of the files left behind.
@@ -56,6 +62,9 @@ impl Report {
         }
         if self.limits.is_empty() {
             self.limits = other.limits;
+        }
+        if let Some(killed) = other.killed {
+            self.killed.get_or_insert_default().add(killed.count, killed.commands);
         }
         let Some(other) = other.left_behind else { return };
         let all = self.left_behind.get_or_insert_default();
@@ -106,10 +115,35 @@ pub enum NoteKind {
     Unchanged = 4,
     /// It was returned with inputs that the run did not touch.
     HasInputs = 5,
+    /// Ranks wrote different versions of it, which are under `.causeway-ranks/RANK/`.
+    RanksDiffer = 6,
     /// A kind of a later release.
     // Serde requires it to be last, and its discriminant is released.
     #[serde(other)]
     Other = 3,
+}
+
+/// The processes that a command left running when it ended by itself, and that were killed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KilledProcesses {
+    /// How many there were.
+    pub count: u64,
+    /// The first distinct command lines, shortened.
+    pub commands: Vec<String>,
+}
+
+impl KilledProcesses {
+    /// Adds `count` processes, within the bounds of a report.
+    pub fn add(&mut self, count: u64, commands: Vec<String>) {
+        self.count = self.count.saturating_add(count);
+        for command in commands {
+            let command: String = command.chars().take(COMMAND_CHARS_MAX).collect();
+            if self.commands.len() < COMMANDS_MAX && !self.commands.contains(&command) {
+                self.commands.push(command);
+            }
+        }
+    }
 }
 
 /// The files that a run left behind.
@@ -147,7 +181,7 @@ impl LeftBehind {
 /// A file that a run left behind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftFile {
-    /// Relative to the run's folder.
+    /// Its name in the archive: relative to the run's folder, or below a name such as `.causeway-tmp`.
     pub path: String,
     /// Its length.
     pub size_bytes: u64,

@@ -219,3 +219,31 @@ fn a_folder_that_the_run_wrote_to_keeps_its_inputs_only_after_a_success() {
     assert_eq!(after_earlier_results(script, true).0, ["metrics.json", "weights", "b.csv", "state"]);
     assert_eq!(after_earlier_results("rm model/old", false).0, ["config", "state"]);
 }
+
+#[test]
+fn temporary_files_are_kept_after_those_of_the_runs_folder() {
+    let kept = |bytes_max: u64| {
+        let run = tempfile::tempdir().unwrap();
+        let shell =
+            |script| assert!(Command::new("sh").args(["-ec", script]).current_dir(&run).status().unwrap().success());
+        let wanted = [REPORT_OUTPUT, LEFT_BEHIND_OUTPUT].map(|path| RunOutput { path: path.into(), optional: true });
+        let [work, archives, tmp] = ["work", "archives", "tmp"].map(|name| run.path().join(name));
+        let mut ending = Ending::new(work, archives, wanted.into(), &RunOptions::default());
+        ending.temporary = vec![TemporaryFolder::tmp(tmp)];
+        ending.file_bytes_max = bytes_max;
+
+        shell("mkdir -p work tmp/out tmp/causeway-ranks tmp/.cache; echo old > tmp/earlier");
+        ending.record_inputs();
+        shell(
+            "truncate -s 1M work/log; touch -d yesterday work/log; truncate -s 2M tmp/out/model; touch tmp/lock
+            echo key | tee tmp/causeway-ranks/key > tmp/.cache/data",
+        );
+        let archive = std::fs::File::open(&ending.collect().found[0].source).unwrap();
+        let mut archive = tar::Archive::new(archive);
+        let entries = archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
+        entries.collect::<Vec<_>>()
+    };
+
+    assert_eq!(kept(u64::MAX), [".causeway-tmp/out/model", "log"]);
+    assert_eq!(kept(5 << 19), ["log"]);
+}

@@ -93,7 +93,7 @@ fn retry_after(response: &Response) -> Option<Duration> {
 }
 
 /// Returns the text of the first XML element with this name.
-fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     Some(text.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>"))?.0)
 }
 

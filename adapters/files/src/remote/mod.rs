@@ -4,6 +4,7 @@
 //! block on the disk.
 
 mod checksum;
+mod content;
 mod download;
 mod fetch;
 mod guard;
@@ -19,6 +20,7 @@ mod walk;
 
 pub use checksum::Checksum;
 pub use fetch::{Expected, Headers, OUTAGE_MAX, Source, fetch};
+pub use guard::UploadingRun;
 pub use http::{Failure, client_builder, disk_failure};
 pub use retry::{Retries, RetryPolicy};
 pub use source::is_expired_redirect;
@@ -57,6 +59,10 @@ pub struct UploadEvent {
 pub(crate) enum UploadOutcome {
     /// An entry without content of the run's own was left out. One of the other outcomes follows.
     Skipped(String),
+    /// Ranks wrote different files under one name. One of the other outcomes follows.
+    RanksDiffer(String),
+    /// Another rank may replace an object unnoticed, because the store made no comparison. Another outcome follows.
+    Unguarded,
     Sent,
     Failed(Reason),
 }
@@ -70,6 +76,8 @@ pub struct Settings {
     pub bytes_max: Option<u64>,
     /// Set this to end the transfer early, with the reason `cancelled`.
     pub cancel: Arc<AtomicBool>,
+    /// Uploads are marked with this run, and replace nothing that a later run of its job has written.
+    pub run: Option<UploadingRun>,
 }
 
 impl Settings {
@@ -141,7 +149,7 @@ pub fn upload(
 }
 
 /// Like [`upload`], and reports each output as it ends, so that the caller knows which arrived even if this is killed.
-/// A rank other than the first sends only what it has written, and replaces no other rank's object.
+/// A rank other than the first sends only what it has written, and no rank's file is lost to another's of the same name.
 pub fn upload_of_rank(
     root: &Path,
     uploads: &[Upload],
@@ -217,6 +225,8 @@ struct Session<'a> {
     activity: RefCell<String>,
     files: Cell<u64>,
     bytes: Cell<u64>,
+    /// Assumed until the store refuses one.
+    has_conditional_writes: Cell<bool>,
 }
 
 impl<'a> Session<'a> {
@@ -231,6 +241,7 @@ impl<'a> Session<'a> {
             activity: RefCell::default(),
             files: Cell::new(0),
             bytes: Cell::new(0),
+            has_conditional_writes: Cell::new(true),
         })
     }
 

@@ -1,5 +1,6 @@
 //! Transfers against a scripted HTTP server. The end-to-end tests use a real S3 server.
 
+mod fencing;
 mod strict;
 
 use super::*;
@@ -315,34 +316,6 @@ fn a_part_is_sent_again_and_a_failed_multipart_upload_is_aborted() {
     let requests = server.requests();
     assert_eq!(requests.iter().filter(|head| head.starts_with("put") && head.contains("content-md5")).count(), 3);
     assert!(requests.last().is_some_and(|head| head.starts_with("delete") && head.contains("uploadid=u1")));
-}
-
-#[test]
-fn a_later_rank_uploads_what_it_wrote_and_replaces_only_objects_of_other_runs() {
-    let root = tempfile::tempdir().unwrap();
-    fs::write(root.path().join("input"), "").unwrap();
-    let rank = crate::ranks::Rank::begin(1);
-    for name in ["new", "raced", "stale", "taken"] {
-        fs::write(root.path().join(name), "").unwrap();
-    }
-    let server = Server::start(|_, head| match head.split('?').next().unwrap() {
-        "head /b/taken" => response(200, "etag: \"t\"\r\nx-amz-meta-causeway-run: this\r\n", ""),
-        "head /b/stale" => response(200, "etag: \"s\"\r\nx-amz-meta-causeway-run: other\r\n", ""),
-        "head /b/new" | "head /b/raced" => response(404, "", ""),
-        "put /b/new" if head.contains("if-none-match: *") => response(200, "etag: \"e\"\r\n", ""),
-        "put /b/stale" if head.contains("if-match: \"s\"") => response(200, "etag: \"e\"\r\n", ""),
-        "put /b/raced" => response(412, "", ""),
-        _ => response(410, "", ""),
-    });
-    let mut settings = server.settings();
-    settings.env.insert(adapter_contract::chunks::CHUNKS_VARIABLE.into(), "this".into());
-
-    let output = Upload { path: "*".into(), to: "s3://b/".into(), optional: true };
-    let skipped = Cell::new(0);
-    let count = |event: UploadEvent| skipped.update(|sum| sum + u32::from(event.outcome != UploadOutcome::Sent));
-    upload_of_rank(root.path(), &[output], Some(rank), &settings, &mut |_| (), &count).unwrap();
-    assert_eq!(skipped.get(), 2);
-    assert_eq!(server.requests().iter().filter(|head| head.contains("causeway-run: this")).count(), 3);
 }
 
 /// Uploads a folder with files of these sizes to `s3://b/run/`.

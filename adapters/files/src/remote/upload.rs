@@ -1,36 +1,33 @@
 //! Sends a run's outputs to S3. Every request carries the MD5 of its body, which the server verifies.
+//!
+//! The ranks of a gang upload in any order, and the result follows [`crate::ranks`]. A rank that finds a lower rank's
+//! object writes its own below `.causeway-ranks/RANK/`. One that finds a higher rank's has the server copy that there first.
 
-use super::guard::{Guard, HeaderField};
-use super::http::{self, Failure, disk_failure, error_code, header};
+use super::content::{Content, PART_BYTES, etag_of, joined_etag, parts, pieces};
+use super::guard::{Guard, HeaderField, Object};
+use super::http::{self, Failure, disk_failure, element, error_code, header};
 use super::s3::{SIGNED_FOR, Store, not_s3, with_namespace};
 use super::walk::{self, Output};
 use super::{FILES_AT_ONCE, Session, UploadEvent, UploadOutcome, about};
 use crate::archive::ArchiveError;
-use crate::ranks::{Rank, change_time};
+use crate::ranks::{Rank, VARIANTS, change_time};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::Upload;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use md5::{Digest as _, Md5};
 use reqwest::{Body, RequestBuilder, Response, StatusCode, Url};
 use rusty_s3::actions::CreateMultipartUpload;
 use rusty_s3::{Bucket, Credentials, S3Action};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fs::File;
-use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Larger files are sent in parts of this size, or of a 10,000th of the file.
-const PART_BYTES: u64 = 16 << 20;
-/// The most parts that S3 accepts.
-const PARTS_MAX: u64 = 10_000;
 const PARTS_AT_ONCE: usize = 4;
-/// A part is read twice in pieces of this size, to hash it and to send it, and is never in memory as a whole.
-const PIECE_BYTES: u64 = 64 << 10;
+/// How often other writers may be faster at one key. Each rank is at most once.
+const RACES_MAX: u32 = 2 * cpi::task::RANKS_MAX;
 /// Skipped entries of one output that are named.
 const SKIPPED_MAX: usize = 20;
 const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,8 +35,27 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Uploader<'a> {
     session: &'a Session<'a>,
     unfinished: RefCell<Vec<Multipart>>,
-    /// Notes on the files of the current output whose keys other ranks have taken.
-    taken: RefCell<Vec<String>>,
+    /// Notes on the files of the current output that differ between ranks.
+    variants: RefCell<Vec<String>>,
+    /// Whether a file of the current output was written without a condition.
+    is_unguarded: Cell<bool>,
+}
+
+/// Where a file goes: the prefix of its output, and its path below that.
+struct Name<'a> {
+    prefix: &'a str,
+    path: String,
+}
+
+impl Name<'_> {
+    fn key(&self) -> String {
+        format!("{}{}", self.prefix, self.path)
+    }
+
+    /// The key for the file of a rank whose name a lower rank has taken.
+    fn variant_key(&self, rank: u32) -> String {
+        format!("{}{VARIANTS}/{rank}/{}", self.prefix, self.path)
+    }
 }
 
 /// A multipart upload that has begun. The store keeps its parts, and charges for them, until it is aborted.
@@ -52,7 +68,7 @@ struct Multipart {
 
 impl<'a> Uploader<'a> {
     pub fn new(session: &'a Session<'a>) -> Self {
-        Self { session, unfinished: RefCell::default(), taken: RefCell::default() }
+        Self { session, unfinished: RefCell::default(), variants: RefCell::default(), is_unguarded: Cell::new(false) }
     }
 
     /// Sends as many of the outputs as possible, and returns the first failure.
@@ -67,13 +83,15 @@ impl<'a> Uploader<'a> {
             self.session.activity.replace(format!("uploading {}", upload.path));
             let (began, mut skipped) = (Instant::now(), Vec::new());
             let sent = self.output(upload, rank, &mut skipped).await;
-            skipped.extend(self.taken.take());
             if sent.is_err() {
                 // Do not wait out the same outage once for each output.
                 self.session.http.retry_for.update(|time| time.saturating_sub(began.elapsed()));
             }
             let last = sent.clone().map_or_else(UploadOutcome::Failed, |()| UploadOutcome::Sent);
-            let outcomes = skipped.into_iter().map(UploadOutcome::Skipped).chain([last]);
+            let variants = self.variants.take().into_iter().map(UploadOutcome::RanksDiffer);
+            let unguarded = (self.is_unguarded.take() && rank.is_some()).then_some(UploadOutcome::Unguarded);
+            let outcomes =
+                skipped.into_iter().map(UploadOutcome::Skipped).chain(variants).chain(unguarded).chain([last]);
             outcomes.for_each(|outcome| report(UploadEvent { index, outcome }));
             result = result.and(sent);
         }
@@ -149,13 +167,16 @@ impl<'a> Uploader<'a> {
             Err(error) => return Err(not_sent(&error)),
             Ok(Output::File(file)) if prefix == to => {
                 let name = upload.path.rsplit('/').next().unwrap_or_default();
-                return self.file(&store, format!("{prefix}{name}"), file, rank).await;
+                return self.file(&store, Name { prefix: to, path: name.to_owned() }, file, rank).await;
             }
-            Ok(Output::File(file)) => return self.file(&store, to.to_owned(), file, rank).await,
+            Ok(Output::File(file)) => {
+                let (prefix, name) = to.split_at(to.rfind('/').map_or(0, |at| at + 1));
+                return self.file(&store, Name { prefix, path: name.to_owned() }, file, rank).await;
+            }
             Ok(Output::Files(walk)) => walk,
         };
         let keyed = |(path, file): (PathBuf, File)| match path.to_str() {
-            Some(path) => Ok((format!("{prefix}{path}"), file)),
+            Some(path) => Ok((Name { prefix: &prefix, path: path.to_owned() }, file)),
             None => Err(Reason::new(ReasonCode::OutputMissing, format!("{path:?}: a key must be UTF-8"))),
         };
         let mut failure = None;
@@ -169,7 +190,7 @@ impl<'a> Uploader<'a> {
                 found.map_err(|reason| _ = failure.get_or_insert(reason)).ok()
             }
         });
-        let sent = stream::iter(files).map(|(key, file)| self.file(&store, key, file, rank));
+        let sent = stream::iter(files).map(|(name, file)| self.file(&store, name, file, rank));
         sent.buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
         match failure {
             Some(reason) => Err(reason),
@@ -178,41 +199,126 @@ impl<'a> Uploader<'a> {
         }
     }
 
-    async fn file(&self, store: &Store<'_>, key: String, file: File, rank: Option<Rank>) -> Result<(), Reason> {
-        let url = format!("s3://{}/{key}", store.bucket().name());
+    async fn file(&self, store: &Store<'_>, name: Name<'_>, file: File, rank: Option<Rank>) -> Result<(), Reason> {
+        let url = format!("s3://{}/{}", store.bucket().name(), name.key());
         let meta = file.metadata().map_err(|error| about(&url, disk_failure(&error)))?;
         if rank.is_some_and(|rank| rank.number > 0 && !rank.has_written(change_time(&meta))) {
             return Ok(());
         }
 
         let file = Arc::new(file);
-        let guard = Guard::of(self.session, rank, store, &key).await.map_err(|reason| about(&url, reason))?;
-        let sent = match meta.len() {
-            _ if guard.is_taken.get() => Ok(()),
-            size if size > PART_BYTES => self.multipart(store, &key, &file, size, &guard).await,
-            size => self.put(store, &key, None, &file, 0..size, &guard).await.map(drop),
-        };
-        sent.map_err(|reason| about(&url, reason))?;
-
-        if guard.is_taken.get() && self.taken.borrow().len() < SKIPPED_MAX {
-            self.taken.borrow_mut().push(format!("{url} exists; give each rank's files names of their own"));
+        let number = rank.map_or(0, |rank| rank.number);
+        let place = async |is_variant| self.place(store, &name, is_variant, &file, meta.len(), number).await;
+        if !place(false).await.map_err(|reason| about(&url, reason))? {
+            match place(true).await {
+                // The credentials may be good for only one key.
+                Err(reason) if reason.code != ReasonCode::ObjectMissing => return Err(about(&url, reason)),
+                placed => self.note_variant(&name, number, placed.err()),
+            }
         }
+
         self.session.files.update(|files| files + 1);
         Ok(())
+    }
+
+    /// Writes a file under its name, or as its rank's variant. Returns false if a lower rank has the name.
+    async fn place(
+        &self,
+        store: &Store<'_>,
+        name: &Name<'_>,
+        is_variant: bool,
+        file: &Arc<File>,
+        size: u64,
+        rank: u32,
+    ) -> Result<bool, Reason> {
+        let key = if is_variant { name.variant_key(rank) } else { name.key() };
+        for _ in 0..RACES_MAX {
+            let guard = Guard::read(self.session, store, &key, rank, rank > 0 && !is_variant).await?;
+            if let Some((object, writer)) = guard.of_this_run() {
+                guard.expire();
+                if is_same(object, file, size).await? {
+                    return Ok(true);
+                }
+                if writer < rank && !is_variant {
+                    return Ok(false);
+                }
+                if writer > rank && !is_variant && !self.copy_aside(store, name, object, writer).await? {
+                    continue;
+                }
+            }
+
+            if self.write(store, Content::File(file), size, &guard).await? {
+                self.is_unguarded.update(|is_unguarded| is_unguarded || !guard.had_condition());
+                return Ok(true);
+            }
+            if guard.must_yield() {
+                return Ok(false);
+            }
+        }
+        Err(Reason::new(ReasonCode::TransferFailed, "other writers keep replacing it"))
+    }
+
+    /// Copies the object of a higher rank to that rank's variant. Returns false if either key has changed meanwhile.
+    async fn copy_aside(&self, store: &Store<'_>, name: &Name<'_>, object: &Object, rank: u32) -> Result<bool, Reason> {
+        let (bucket, key, variant_key) = (store.bucket(), name.key(), name.variant_key(rank));
+        let guard = Guard::read(self.session, store, &variant_key, rank, false).await?;
+        if guard.of_this_run().is_some() {
+            return Ok(true);
+        }
+
+        let copied = match object.etag.as_deref().zip(object.size_bytes) {
+            Some((etag, size)) => {
+                self.write(store, Content::Object { bucket: bucket.name(), key: &key, etag }, size, &guard).await
+            }
+            None => Err(Reason::new(ReasonCode::TransferFailed, "the server states no ETag or no length")),
+        };
+        if matches!(copied, Ok(false)) {
+            return Ok(false);
+        }
+
+        self.note_variant(name, rank, copied.err());
+        Ok(true)
+    }
+
+    /// A rank other than the first keeps its uploads among the files left behind, so a `failure` loses nothing.
+    fn note_variant(&self, name: &Name<'_>, rank: u32, failure: Option<Reason>) {
+        let place = match failure {
+            None => format!("at the key {}", name.variant_key(rank)),
+            Some(reason) => format!("only among the files left behind: {}", reason.detail),
+        };
+
+        let mut notes = self.variants.borrow_mut();
+        if notes.len() < SKIPPED_MAX {
+            notes.push(format!("the version of {} from rank {rank} is {place}", name.path));
+        }
+    }
+
+    /// Writes the guard's object. Returns false if another writer was faster.
+    async fn write(
+        &self,
+        store: &Store<'_>,
+        content: Content<'_>,
+        size: u64,
+        guard: &Guard<'_>,
+    ) -> Result<bool, Reason> {
+        if size > PART_BYTES {
+            return self.multipart(store, content, size, guard).await;
+        }
+        Ok(self.put(store, None, content, 0..size, guard).await?.is_some())
     }
 
     async fn multipart(
         &self,
         store: &Store<'_>,
-        key: &str,
-        file: &Arc<File>,
+        content: Content<'_>,
         size: u64,
-        guard: &Guard,
-    ) -> Result<(), Reason> {
-        let (http, credentials) = (&self.session.http, store.credentials.as_ref());
+        guard: &Guard<'_>,
+    ) -> Result<bool, Reason> {
+        let (http, credentials, key) = (&self.session.http, store.credentials.as_ref(), guard.key);
         let create = async || {
-            let url = sign(store.bucket().create_multipart_upload(credentials, key), guard.mark.as_slice());
-            let response = self.send_post(url, guard.mark.as_slice(), String::new()).await?;
+            let mark = guard.mark();
+            let url = sign(store.bucket().create_multipart_upload(credentials, key), &mark);
+            let response = self.send_post(url, &mark, String::new()).await?;
             let text = http::text(store.successful(response).await?).await?;
             let text = with_namespace(&text, "InitiateMultipartUploadResult");
             Ok(CreateMultipartUpload::parse_response(&text).map_err(|_| not_s3())?.upload_id().to_owned())
@@ -223,45 +329,41 @@ impl<'a> Uploader<'a> {
             Multipart { bucket: bucket.clone(), credentials: credentials.cloned(), key: key.into(), id: id.clone() };
         self.unfinished.borrow_mut().push(begun);
 
-        let unguarded = Guard::default();
-        let part_bytes = PART_BYTES.max(size.div_ceil(PARTS_MAX));
-        let parts = (1..=size.div_ceil(part_bytes)).map(|number| {
-            let range = (number - 1) * part_bytes..size.min(number * part_bytes);
-            self.put(store, key, Some((number as u16, id.as_str())), file, range, &unguarded)
-        });
-        let etags: Vec<String> = stream::iter(parts).buffered(PARTS_AT_ONCE).try_collect().await?;
+        let sent = parts(size).zip(1_u16..);
+        let sent = sent.map(|(range, number)| self.put(store, Some((number, id.as_str())), content, range, guard));
+        let etags: Vec<Option<String>> = stream::iter(sent).buffered(PARTS_AT_ONCE).try_collect().await?;
+        let Some(etags) = etags.into_iter().collect::<Option<Vec<String>>>() else { return Ok(false) };
 
+        // The parts may have taken hours.
+        guard.expire();
         let complete = async || {
-            let condition = guard.condition();
+            let Some(condition) = guard.condition().await? else { return Ok(false) };
             let action = bucket.complete_multipart_upload(credentials, key, &id, etags.iter().map(String::as_str));
-            let url = sign(action.clone(), condition.as_slice());
-            let response = self.send_post(url, condition.as_slice(), action.body()).await?;
-            if guard.has_lost(&response)? {
-                return Ok(());
-            }
+            let url = sign(action.clone(), &condition);
+            let response = self.send_post(url, &condition, action.body()).await?;
+            let Some(response) = guard.outcome(response).await? else { return Ok(false) };
 
-            let text = http::text(store.successful(response).await?).await?;
+            let text = http::text(response).await?;
             // The server sends the status before it joins the parts, and may still fail.
             if text.contains("<CompleteMultipartUploadResult") {
-                return Ok(());
+                return Ok(true);
             }
             Err(Failure::transient(format!("the parts were not joined: {}", error_code(&text).unwrap_or("no result"))))
         };
-        // If the response to a completion is lost, MinIO refuses the next attempt although the object exists.
-        if let Err(reason) = http.retry(complete).await
-            && !(reason.code == ReasonCode::ObjectMissing && self.is_joined(store, key, &etags).await)
-        {
-            return Err(reason);
-        }
-        self.unfinished.borrow_mut().retain(|upload| upload.id != id || guard.is_taken.get());
-        Ok(())
+        let is_written = match http.retry(complete).await {
+            // If the response to a completion is lost, MinIO refuses the next attempt although the object exists.
+            Err(reason) if reason.code == ReasonCode::ObjectMissing && self.is_joined(store, key, &etags).await => true,
+            completed => completed?,
+        };
+        self.unfinished.borrow_mut().retain(|upload| upload.id != id || !is_written);
+        Ok(is_written)
     }
 
-    /// Whether the object consists of the parts with these ETags: its own is then the MD5 of theirs, and their number.
+    /// Whether the object consists of the parts with these ETags.
     async fn is_joined(&self, store: &Store<'_>, key: &str, etags: &[String]) -> bool {
         let (http, hex) = (&self.session.http, &data_encoding::HEXLOWER_PERMISSIVE);
         let sums = etags.iter().flat_map(|etag| hex.decode(etag.trim_matches('"').as_bytes()).unwrap_or_default());
-        let expected = format!("\"{}-{}\"", hex.encode(&Md5::digest(sums.collect::<Vec<u8>>())), etags.len());
+        let expected = joined_etag(&sums.collect::<Vec<u8>>(), etags.len());
         let url = store.bucket().head_object(store.credentials.as_ref(), key).sign(SIGNED_FOR);
         let response = http.send(http.client.head(url), &AtomicU64::new(0)).await;
         response
@@ -274,44 +376,64 @@ impl<'a> Uploader<'a> {
         http.send(request.body(body), &AtomicU64::new(0)).await
     }
 
-    /// Sends a range of a file as an object or, with a part's number and an upload's id, as a part. Returns its ETag.
+    /// Writes a range as the guard's object or, with a part's number and an upload's id, as a part of it. Returns its
+    /// ETag, or `None` if another writer was faster.
     async fn put(
         &self,
         store: &Store<'_>,
-        key: &str,
         part: Option<(u16, &str)>,
-        file: &Arc<File>,
+        content: Content<'_>,
         range: Range<u64>,
-        guard: &Guard,
-    ) -> Result<String, Reason> {
+        guard: &Guard<'_>,
+    ) -> Result<Option<String>, Reason> {
         let (http, credentials) = (&self.session.http, store.credentials.as_ref());
         let attempt = async || {
-            let mut md5 = Md5::new();
-            for piece in pieces(file, range.clone()) {
-                md5.update(piece?);
+            let mut fields = content.fields(range.clone(), part.is_some())?;
+            if part.is_none() {
+                let Some(condition) = guard.condition().await? else { return Ok(None) };
+                fields.extend(guard.mark());
+                // The refusal of a copy would not show which of two conditions has failed.
+                fields.extend(condition.into_iter().filter(|_| matches!(content, Content::File(_))));
             }
-            let mut fields = vec![("content-md5", data_encoding::BASE64.encode(&md5.finalize()))];
-            fields.extend(guard.mark.clone().into_iter().chain(guard.condition()));
+
             let bucket = store.bucket();
             let url = match part {
-                Some((number, id)) => sign(bucket.upload_part(credentials, key, number, id), &fields),
-                None => sign(bucket.put_object(credentials, key), &fields),
+                Some((number, id)) => sign(bucket.upload_part(credentials, guard.key, number, id), &fields),
+                None => sign(bucket.put_object(credentials, guard.key), &fields),
             };
+            let request = with_fields(http.client.put(url), &fields);
+            let Content::File(file) = content else { return self.send_copy(store, request).await };
+
             let sent = Arc::new(AtomicU64::new(0));
             let counter = Arc::clone(&sent);
             let body = pieces(file, range.clone()).inspect(move |_| _ = counter.fetch_add(1, Ordering::Relaxed));
-            let request = with_fields(http.client.put(url), &fields);
             let request = request.header("content-length", range.end - range.start);
             let response = http.send(request.body(Body::wrap_stream(stream::iter(body))), &sent).await?;
-            if guard.has_lost(&response)? {
-                return Ok(String::new());
-            }
-            header(&store.successful(response).await?, "etag").map(str::to_owned).ok_or_else(not_s3)
+            let Some(response) = guard.outcome(response).await? else { return Ok(None) };
+            header(&response, "etag").map(|etag| Some(etag.to_owned())).ok_or_else(not_s3)
         };
         let etag = http.retry(attempt).await?;
         self.session.bytes.update(|bytes| bytes + (range.end - range.start));
         Ok(etag)
     }
+
+    /// Returns the ETag of the copy, or `None` if its source has changed.
+    async fn send_copy(&self, store: &Store<'_>, request: RequestBuilder) -> Result<Option<String>, Failure> {
+        let response = self.session.http.send(request.header("content-length", 0), &AtomicU64::new(0)).await?;
+        if response.status() == StatusCode::PRECONDITION_FAILED {
+            return Ok(None);
+        }
+
+        let text = http::text(store.successful(response).await?).await?;
+        let etag = element(&text, "ETag").ok_or_else(not_s3)?;
+        Ok(Some(etag.replace("&quot;", "\"").replace("&#34;", "\"")))
+    }
+}
+
+async fn is_same(object: &Object, file: &Arc<File>, size: u64) -> Result<bool, Reason> {
+    let Some(etag) = object.etag.as_ref().filter(|_| object.size_bytes == Some(size)) else { return Ok(false) };
+    let own = etag_of(file, size).await.map_err(|error| disk_failure(&error))?;
+    Ok(etag.eq_ignore_ascii_case(&own))
 }
 
 /// Signs a request together with its header fields. Amazon S3 refuses `Content-MD5` and metadata that are not signed.
@@ -324,14 +446,6 @@ fn sign<'a>(mut action: impl S3Action<'a>, fields: &[HeaderField]) -> Url {
 
 fn with_fields(request: RequestBuilder, fields: &[HeaderField]) -> RequestBuilder {
     fields.iter().fold(request, |request, (name, value)| request.header(*name, value))
-}
-
-fn pieces(file: &Arc<File>, range: Range<u64>) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {
-    let (file, end) = (Arc::clone(file), range.end);
-    range.step_by(PIECE_BYTES as usize).map(move |offset| {
-        let mut piece = vec![0; PIECE_BYTES.min(end - offset) as usize];
-        file.read_exact_at(&mut piece, offset).map(|()| piece)
-    })
 }
 
 fn not_sent(error: &ArchiveError) -> Reason {

@@ -4,7 +4,7 @@ use crate::proto;
 use adapter_contract::contract::RunOutput;
 use adapter_contract::job::RunOptions;
 use adapter_files::outputs::report::{KEEP_UPLOADS_VARIABLE, REPORT_OUTPUT};
-use adapter_files::outputs::{Collected, Ending, is_result_of};
+use adapter_files::outputs::{Collected, Ending, TemporaryFolder, is_result_of};
 use cpi::reason::{Reason, ReasonCode};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -20,11 +20,23 @@ pub(super) fn ending(folder: &Path, order: &proto::Order, options: &RunOptions) 
     ending.keeps_uploads = order.env.contains_key(KEEP_UPLOADS_VARIABLE);
     ending.in_chunks = order.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE);
     ending.volumes = order.volumes.iter().map(|volume| volume.path.clone()).collect();
+    ending.temporary = temporary_folders(folder, order);
     // A gateway that asks for no report may state no limit, and is left to enforce its own.
     if order.outputs.iter().any(|output| output.path == REPORT_OUTPUT) {
         ending.sent_bytes_max = order.output_bytes_max;
     }
     ending
+}
+
+/// Only in a pod is `/tmp` the run's own.
+fn temporary_folders(folder: &Path, order: &proto::Order) -> Vec<TemporaryFolder> {
+    let mut folders = vec![TemporaryFolder::tmpdir(folder.join("tmp"))];
+    if super::platform::is_pod() {
+        folders.extend([TemporaryFolder::tmp("/tmp".into()), TemporaryFolder::var_tmp("/var/tmp".into())]);
+    } else {
+        folders.extend(TemporaryFolder::shared_tmp(order.command.iter().chain(order.env.values())));
+    }
+    folders
 }
 
 /// Finds the outputs, and packs folders and patterns. Uploads that are returned are numbered after the order's outputs.

@@ -32,6 +32,11 @@ pub(super) fn has_pod_network() -> bool {
     own.split('.').next() != node.split('.').next()
 }
 
+/// Whether the job is a Kubernetes pod, and not one of a Slurm that runs in pods.
+pub(super) fn is_pod() -> bool {
+    std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() && !is_slurm()
+}
+
 pub(super) fn host_name() -> String {
     let given = HOST_VARIABLES.into_iter().find_map(|name| std::env::var(name).ok());
     let name = given.or_else(|| nix::unistd::gethostname().ok()?.into_string().ok()).unwrap_or_default();

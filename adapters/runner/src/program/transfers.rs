@@ -12,7 +12,7 @@ use adapter_contract::ticket::PROXY_VARIABLE;
 use adapter_dial::Proxy;
 use adapter_files::archive::{self, Limits, UnpackOptions};
 use adapter_files::folder::is_pattern;
-use adapter_files::remote::{self, Settings, UploadEvent};
+use adapter_files::remote::{self, Settings, UploadEvent, UploadingRun};
 use adapter_protocol::wire::{MOUNTS_VARIABLE, read_mounts};
 use cpi::reason::{Reason, ReasonCode};
 use std::fs::File;
@@ -56,7 +56,7 @@ impl Transfer {
         let (folder, wanted, needed) = (setting.folder().to_owned(), order.clone(), options.clone());
         let has_urls = !options.downloads.is_empty() || !options.uploads.is_empty();
         let limit = has_urls.then(|| Duration::from_millis(order.max_runtime_ms));
-        Self::start(order, options, limit, progress, move |settings, progress| {
+        Self::start(order, options, None, limit, progress, move |settings, progress| {
             unpack(&folder, &wanted, &needed, &store, shared.as_deref(), &settings.cancel)?;
             let mounts = read_mounts(wanted.env.get(MOUNTS_VARIABLE).cloned())
                 .map_err(|error| Reason::new(ReasonCode::StartFailed, error.to_string()))?;
@@ -65,26 +65,28 @@ impl Transfer {
             let restored = adapter_files::checkpoint::restored_folder(&needed);
             remote::download_except(&folder.join("work"), &needed.downloads, restored, settings, progress)?;
             shared.as_deref().map_or(Ok(()), SharedFolder::create)?;
+            super::outputs::ending(&folder, &wanted, &needed).record_inputs();
             super::checkpoints::prepare_paths(&folder, &wanted, &needed).map_err(|error| {
                 Reason::new(ReasonCode::StartFailed, format!("failed to prepare the checkpoint's paths: {error}"))
             })?;
-            super::outputs::ending(&folder, &wanted, &needed).record_inputs();
             Ok(())
         })
     }
 
     /// Sends the uploads, and reports each to `events`.
+    #[expect(clippy::too_many_arguments, reason = "they have no common owner")]
     pub fn upload(
         work: &Path,
         order: &proto::Order,
         options: &RunOptions,
+        run: Option<UploadingRun>,
         rank: Option<adapter_files::ranks::Rank>,
         limit: Duration,
         progress: Progress,
         events: std::sync::mpsc::Sender<UploadEvent>,
     ) -> Self {
         let (work, uploads) = (work.to_owned(), options.uploads.clone());
-        Self::start(order, options, Some(limit), progress, move |settings, progress| {
+        Self::start(order, options, run, Some(limit), progress, move |settings, progress| {
             remote::upload_of_rank(&work, &uploads, rank, settings, progress, &|event| drop(events.send(event)))
         })
     }
@@ -92,6 +94,7 @@ impl Transfer {
     fn start(
         order: &proto::Order,
         options: &RunOptions,
+        run: Option<UploadingRun>,
         limit: Option<Duration>,
         progress: Progress,
         step: impl FnOnce(&Settings, &mut dyn FnMut(&str)) -> Result<(), Reason> + Send + 'static,
@@ -106,6 +109,7 @@ impl Transfer {
         let proxy = proxy.map(|proxy| ("ALL_PROXY".to_owned(), proxy.url()));
         let settings = Settings {
             env: proxy.into_iter().chain(own).chain(order.env.clone()).chain(secrets).collect(),
+            run,
             ..Settings::default()
         };
         let cancel = Arc::clone(&settings.cancel);

@@ -51,7 +51,7 @@ async fn a_runner_reports_what_its_command_uses() {
 #[tokio::test]
 async fn a_refused_upload_and_new_files_come_back_with_a_report() {
     let store = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut asked = request(&["sh", "-c", "touch model; echo w > forgotten"]);
+    let mut asked = request(&["sh", "-c", "touch model; echo w > forgotten; echo w > $TMPDIR/weights; sleep 600 &"]);
     asked.env.insert("AWS_ENDPOINT_URL".to_owned(), format!("http://{}", store.local_addr().unwrap()));
     let reserved = [".causeway-left-behind.tar", ".causeway-report.json"];
     asked.outputs = reserved.map(|path| RunOutput { path: path.to_owned(), optional: true }).into();
@@ -60,8 +60,8 @@ async fn a_refused_upload_and_new_files_come_back_with_a_report() {
     let gateway = open_gateway(dir.path()).await;
     gateway.accept_job(OWNER, &asked, &options).unwrap();
     let _runner = start(&gateway, &asked.key, dir.path());
-    // The check of the destination, then the upload.
-    for status in [200, 400] {
+    // The check of the destination, then that of the key, then the upload.
+    for status in [200, 200, 400] {
         let (mut stream, mut head) = (store.accept().await.unwrap().0, Vec::new());
         while !head.ends_with(b"\r\n\r\n") {
             head.push(stream.read_u8().await.unwrap());
@@ -73,6 +73,7 @@ async fn a_refused_upload_and_new_files_come_back_with_a_report() {
     assert_eq!(end.outputs.iter().map(|found| &found.path).collect::<Vec<_>>(), ["model", reserved[0], reserved[1]]);
     let report = std::fs::read_to_string(&end.outputs[2].source).unwrap();
     assert!(report.contains("not_uploaded") && report.contains("forgotten"), "{report}");
+    assert!(report.contains(".causeway-tmpdir/weights") && report.contains(r#"["sleep 600"]"#), "{report}");
 }
 
 #[tokio::test]

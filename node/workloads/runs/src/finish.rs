@@ -7,6 +7,7 @@ use crate::logs::store::{put_logs, put_rank_logs};
 use crate::outage::wait_for_backend;
 use crate::report;
 use adapter_contract::contract::{Adapter, AdapterError, OutputFound, RunEnd, RunKey};
+use adapter_files::log::LogLimit;
 use adapter_files::outputs::report::NoteKind;
 use adapter_files::outputs::{executable_marker, is_result_of};
 use adapter_files::store::Naming;
@@ -83,6 +84,11 @@ impl Finisher {
                 }
             }
         }
+        for output in end.outputs.iter().skip(OUTPUTS_MAX) {
+            let why = format!("a run returns at most {OUTPUTS_MAX} outputs; declare a folder instead");
+            report.note(&output.path, NoteKind::NotReturned, &why);
+            outcome.reason.get_or_insert(Reason::new(ReasonCode::OutputMissing, format!("{}: {why}", output.path)));
+        }
         let kept = self.retry(|| self.keepers.keep(outcome.clone())).await;
         match kept {
             Ok(rest) => outcome = rest,
@@ -105,7 +111,7 @@ impl Finisher {
             }
         }
         let ranks = self.keepers.spec.ranks;
-        match self.retry(|| put_rank_logs(self.key, ranks, self.adapter.as_ref(), &store, self.log_bytes_max)).await {
+        match self.retry(|| put_rank_logs(self.key, ranks, self.adapter.as_ref(), &store, self.log_limit())).await {
             Ok(logs) => outcome.logs.extend(logs),
             Err(error) => report.note("the logs of each rank", NoteKind::NotReturned, &error.to_string()),
         }
@@ -220,6 +226,11 @@ impl Finisher {
         }
     }
 
+    /// The limit on one rank's logs.
+    fn log_limit(&self) -> LogLimit {
+        LogLimit::new(self.log_bytes_max, self.keepers.lease.need.storage_bytes)
+    }
+
     /// Stores the logs. Fails with `run_lost` if an outage of the backend has cost them.
     async fn store_logs(&self, store: &ArtifactStore) -> Result<Vec<FileRef>, Reason> {
         if let Ok(logs) = self.copy_logs(store).await {
@@ -241,7 +252,7 @@ impl Finisher {
 
     /// Copies the logs. If the backend is unreachable, waits for it before failing, so an outage uses up one attempt.
     async fn copy_logs(&self, store: &ArtifactStore) -> Result<Vec<FileRef>, PutError> {
-        let logs = put_logs(self.key, self.adapter.as_ref(), store, self.log_bytes_max).await;
+        let logs = put_logs(self.key, self.keepers.spec.ranks, self.adapter.as_ref(), store, self.log_limit()).await;
         if matches!(logs, Err(PutError::Source(_))) {
             self.stop.run_until_cancelled(wait_for_backend(self.adapter.as_ref(), self.key)).await;
         }

@@ -5,6 +5,7 @@ use crate::custodians::{BoundInputs, Saver};
 use adapter_contract::chunks::StoreLink;
 use adapter_contract::contract::{Adapter, AdapterError, RunEnd, RunKey, RunState, RunStatus};
 use adapter_files::limits::SAVING_GRACE_MS;
+use adapter_files::outputs::gang::{VARIANTS_OUTPUT, variant_of};
 use adapter_files::outputs::is_result_of;
 use adapter_files::outputs::report::{LEFT_BEHIND_OUTPUT, REPORT_OUTPUT};
 use consensus_core::admission::RunKind;
@@ -190,14 +191,21 @@ pub(super) fn figures_of(end: &RunEnd) -> RunOutcome {
     }
 }
 
-/// Keeps only the task's outputs and uploads and the reserved outputs, once each. An out-of-bounds path would make the
-/// origin reject the whole outcome on every resend. A gang fails here if none of its ranks has a required output.
+/// Keeps only the task's outputs and uploads, the ranks' versions of them and the reserved outputs, once each. An
+/// out-of-bounds path would make the origin reject the whole outcome on every resend. A gang fails here if none of its
+/// ranks has a required output.
 pub(super) fn keep_named(end: &mut RunEnd, spec: &TaskDocument) {
     let mut named = BTreeSet::from([REPORT_OUTPUT, LEFT_BEHIND_OUTPUT]);
     named.extend(spec.outputs.iter().map(|output| output.path.as_str()));
     named.extend(spec.job.uploads.iter().map(|upload| upload.path.as_str()));
+    let paths = named.clone();
+    let is_variant = |path: &str| path == VARIANTS_OUTPUT || variant_of(path).is_some_and(|of| paths.contains(of));
     let mut kept = BTreeSet::new();
     end.outputs.retain(|found| {
+        if spec.ranks > 1 && is_variant(&found.path) {
+            return kept.insert(found.path.clone());
+        }
+
         let archived = || named.iter().copied().find(|declared| is_result_of(declared, &found.path));
         let declared = named.get(found.path.as_str()).copied().or_else(archived);
         declared.is_some_and(|declared| named.remove(declared)) && kept.insert(found.path.clone())

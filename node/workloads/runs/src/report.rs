@@ -2,10 +2,9 @@
 //! the report for the origin.
 
 use adapter_contract::contract::{Adapter, OutputFound, RunEnd, RunKey, RunOutput, RunRequest};
-use adapter_files::outputs::report::{
-    KEEP_UPLOADS_VARIABLE, LEFT_BEHIND_OUTPUT, REPORT_BYTES_MAX, REPORT_LOG, REPORT_OUTPUT, Report,
-};
+use adapter_files::outputs::report::{LEFT_BEHIND_OUTPUT, REPORT_BYTES_MAX, REPORT_LOG, REPORT_OUTPUT, Report};
 use adapter_files::store::Naming;
+use consensus_core::admission::RunKind;
 use consensus_core::negotiation::FileRef;
 use cpi::ids::MemberId;
 use cpi::task::job::{JobFeatures, TaskDocument};
@@ -14,11 +13,11 @@ use node_telemetry::spawn::spawn_blocking;
 use tokio::io::AsyncReadExt as _;
 
 /// Adds the reserved outputs to a request, if its backend can return archives.
-pub(super) fn ask(request: &mut RunRequest, document: &TaskDocument, features: JobFeatures) {
+pub(super) fn ask(request: &mut RunRequest, document: &TaskDocument, kind: RunKind, features: JobFeatures) {
     if features.contains(JobFeatures::FOLDERS) {
         let has_workdir = document.job.folders.iter().any(|folder| folder.path == ".");
-        let keeps_uploads = document.env.contains_key(KEEP_UPLOADS_VARIABLE);
-        let left_behind = (has_workdir || keeps_uploads || request.need.chip_milli > 0).then_some(LEFT_BEHIND_OUTPUT);
+        let keeps_files = kind == RunKind::Batch || has_workdir || request.need.chip_milli > 0;
+        let left_behind = keeps_files.then_some(LEFT_BEHIND_OUTPUT);
         let paths = [REPORT_OUTPUT].into_iter().chain(left_behind);
         request.outputs.extend(paths.map(|path| RunOutput { path: path.to_owned(), optional: true }));
     }

@@ -28,7 +28,7 @@ impl Submission {
     /// Takes the job's secrets. `origin` is the name of the task's region.
     pub fn of(job: &mut Job, origin: String, store: &ArtifactStore) -> Result<Self, Reason> {
         let mut request = stage::request(&job.lease, &job.spec, job.kind, origin, store)?;
-        report::ask(&mut request, &job.spec, job.adapter.job_features());
+        report::ask(&mut request, &job.spec, job.kind, job.adapter.job_features());
 
         let mut options = stage::options(&job.spec);
         folders::add(&job.spec.job.folders, &job.manifests, store, &mut request, &mut options);

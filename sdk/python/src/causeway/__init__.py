@@ -3,7 +3,7 @@
 from ._chips import Chip
 from ._machines import Machine
 from ._places import Policy, Restrictions
-from ._spending import Approval, Cost, Estimate, Quote
+from ._spending import Approval, CopyQuote, Cost, Estimate, Quote
 from ._streams import Forward
 from ._table import Spending, TaskRow
 from .client import Client, Document
@@ -14,6 +14,8 @@ from .models import (
     BookingOffer,
     Checkpoint,
     Dataset,
+    KilledProcesses,
+    LeftFile,
     LogEntry,
     Offer,
     Plan,
@@ -42,11 +44,14 @@ __all__ = [
     "Checkpoint",
     "Chip",
     "Client",
+    "CopyQuote",
     "Cost",
     "Dataset",
     "Document",
     "Estimate",
     "Forward",
+    "KilledProcesses",
+    "LeftFile",
     "LogEntry",
     "Machine",
     "MachineFailed",

@@ -6,6 +6,7 @@ import logging
 import math
 import os
 import re
+import shutil
 import subprocess
 import tempfile
 import time
@@ -60,7 +61,9 @@ DOCUMENT_BYTES_MAX = 128 << 10
 LOG_START = "start:0:0"
 CHECKPOINT_POLL_SECONDS = 60
 FAILURE_LINES = 20
+FAILURE_CHARS_MAX = 1 << 16
 _STORED_NAMES = {"Prefer": "stored-names"}
+_DIGESTS_MAX = 1000
 
 
 class Client(PlaceCalls, DatasetCalls, TableCalls):
@@ -89,6 +92,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         self.services = Services(self._connection, _source)
         self.approvals = Approvals(self._connection)
         self._submitted: dict[str, float] = {}
+        self._reported: dict[str, set[str]] = {}
 
     @classmethod
     def login(
@@ -256,7 +260,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             if timeout is not None and waited >= timeout:
                 raise WaitTimeout(f"task {task.id} is still {task.state} after {timeout} s")
             time.sleep(min(0.05 + waited / 10, 2.0))
-        self._report(task, reported)
+        self._reported[task.id] = self._report(task, reported)
         if check and task.state != "succeeded":
             raise TaskFailed(task, self._last_lines(task))
         return task
@@ -309,7 +313,10 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
     def logs(
         self, task: Task | str, *, stream: Stream | None = None, tail: int | None = None, rank: int | None = None
     ) -> str:
-        """Returns a task's log so far, or its last `tail` lines, decoded as UTF-8."""
+        """Returns a task's log so far, or its last `tail` lines, decoded as UTF-8.
+
+        The whole text is in memory. Read a log of gigabytes with `log_entries` or `follow`.
+        """
         return "".join(_decoded(self.log_entries(task, stream=stream, tail=tail, rank=rank)))
 
     def follow(
@@ -327,10 +334,12 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         """Downloads an ended task's outputs into `folder`, also if it failed. Returns the places of the files.
 
         A local change is never undone. If the run changed the same file, its version is saved as NAME.from-SHORTID.
+        New files that are not outputs are named in a warning, unless `wait` has done so.
         """
         task = self.get(task)
         if not task.ended:
             raise CausewayError(f"task {task.id} is still {task.state}: wait for it first")
+        self._report_once(task)
         return self._save(self._stored_outputs(task), Path(folder), task, are_outputs=True)
 
     def reports(self, task: Task | str) -> list[RunReport]:
@@ -358,7 +367,12 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         params = _given(checkpoint=_selector(checkpoint))
         path = _path(task) + "/checkpoint"
         found = Checkpoint.parse(self._connection.call_when_ready("GET", path, params=params, headers=_STORED_NAMES))
-        return self._save([Artifact("checkpoint", found.digest, found.size_bytes, False, ".")], Path(folder), None)
+        written = self._save([Artifact("checkpoint", found.digest, found.size_bytes, False, ".")], Path(folder), None)
+
+        # The outputs that were saved with it, if any, are no part of the program's folder.
+        outputs = Path(folder, ".causeway-outputs")
+        shutil.rmtree(outputs, ignore_errors=True)
+        return [file for file in written if not file.is_relative_to(outputs)]
 
     def result_copies(self, task: Task | str) -> Json:
         """Returns which regions store a task's outputs and checkpoint, the bytes copied, and when they expire."""
@@ -375,7 +389,8 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
     ) -> int:
         """Deletes an ended task's outputs, logs and checkpoints, and optionally its inputs. Returns the bytes freed.
 
-        A storage engine keeps the chunks for some days, for backups. `purge` removes them at once, in all regions.
+        A storage engine keeps the chunks for some days, for backups. `purge` removes them at once, in all regions,
+        and erases the task's metrics too.
         """
         params = {"inputs": inputs, "dry_run": dry_run}
         if purge:
@@ -462,11 +477,19 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         _warn(task, new)
         return reported.union(new)
 
+    def _report_once(self, task: Task) -> None:
+        """Logs the warnings of an ended task that this client has not logged yet."""
+        self._reported[task.id] = self._report(task, self._reported.get(task.id, set()))
+
     def _last_lines(self, task: Task) -> str:
         """Empty if the log is gone or out of reach, which must not hide the failure."""
         if task.state == "failed" and task.raw.get("runs"):
             with suppress(CausewayError):
-                return self.logs(task, tail=FAILURE_LINES)
+                # A progress bar can be one line of gigabytes.
+                end = ""
+                for text in _decoded(self.log_entries(task, tail=FAILURE_LINES)):
+                    end = (end + text)[-FAILURE_CHARS_MAX:]
+                return end
         return ""
 
     def _get_by(self, task: Task | str, deadline: float) -> Task:
@@ -510,7 +533,16 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
                 merge.record_checkpoint(written)
         except OSError as error:
             raise CausewayError(f"cannot save an output: {error}") from error
+
+        self._report_received([artifact.digest for artifact in artifacts])
         return written
+
+    def _report_received(self, digests: list[str]) -> None:
+        """Lets the node start the expiry of saved results. If that fails, it only keeps them longer."""
+        for start in range(0, len(digests), _DIGESTS_MAX):
+            batch = {"digests": digests[start : start + _DIGESTS_MAX]}
+            with suppress(CausewayError):
+                self._connection.call("POST", "/v1/artifacts:received", json=batch)
 
     @contextmanager
     def _prepared(

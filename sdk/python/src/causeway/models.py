@@ -210,6 +210,12 @@ class Dataset:
     def source(self) -> str:
         return f"data:{self.reference}"
 
+    @property
+    def one_copy(self) -> str | None:
+        """Why it lacks a second copy, if it should have one."""
+        detail: str | None = self.raw.get("one_copy", {}).get("detail")
+        return detail
+
 
 @dataclass(frozen=True)
 class BookingOffer:
@@ -267,8 +273,28 @@ class Checkpoint:
 
 
 @dataclass(frozen=True)
+class LeftFile:
+    """A new or changed file that no output covers. One from `/tmp` is below `.causeway-tmp`."""
+
+    path: str
+    size_bytes: int
+    kept: bool
+
+
+@dataclass(frozen=True)
+class KilledProcesses:
+    """The processes that were still running when a command ended, with up to 10 of their command lines."""
+
+    count: int
+    commands: list[str]
+
+
+@dataclass(frozen=True)
 class RunReport:
-    """The limits that an ended run hit, its outputs' problems, and the files that its provider keeps."""
+    """The limits that an ended run hit, its outputs' problems, and the files and processes that it left behind.
+
+    `left_behind` has the 20 largest files.
+    """
 
     run: int
     region: str
@@ -276,20 +302,34 @@ class RunReport:
     kept: list[Artifact]
     kept_until: datetime | None
     raw: Json = field(repr=False)
+    left_behind: list[LeftFile] = field(default_factory=list)
+    killed: KilledProcesses | None = None
 
     @classmethod
     def parse(cls, raw: Json) -> Self:
         warnings = [limit["message"] for limit in raw.get("limits", [])]
         warnings += [f"output {output['path']}: {output['detail']}" for output in raw.get("outputs", [])]
+
+        killed = KilledProcesses(raw["killed"]["count"], raw["killed"]["commands"]) if raw.get("killed") else None
+        if killed:
+            what = "a background process was" if killed.count == 1 else f"{killed.count} background processes were"
+            warnings.append(f"{what} killed when the command ended: {'; '.join(killed.commands)}")
+
         left = raw.get("left_behind") or {}
+        largest = [LeftFile(file["path"], file["size_bytes"], file["kept"]) for file in left.get("largest", [])]
         saved = left.get("checkpoint_files", 0)
         if (files := left.get("files", 0) - saved) > 0:
             problem = f": {left['problem']}" if left.get("problem") else ""
             count = min(files, left["kept_files"])
-            warnings.append(f"{files} new files are not outputs; {count} of them are kept{problem}")
+            names = ", ".join(file.path for file in largest)
+            warnings.append(
+                f"{files} new files are not outputs ({names}); {count} of them are kept{problem}; "
+                "`Client.left_behind` downloads them"
+            )
+
         kept = [Artifact.parse(item) for item in raw.get("kept", [])]
         until = datetime.fromisoformat(raw["kept_until"]) if raw.get("kept_until") else None
-        return cls(raw["run"], raw["region"], warnings, kept, until, raw)
+        return cls(raw["run"], raw["region"], warnings, kept, until, raw, largest, killed)
 
 
 @dataclass(frozen=True)
@@ -421,3 +461,8 @@ class Volume:
     def parse(cls, raw: Json) -> Self:
         place, price = (raw["name"], raw["region"], raw["state"]), (raw["price_hour_micro"], raw["currency"])
         return cls(*place, raw["size_bytes"], raw.get("used_bytes"), *price, raw.get("problem"), raw)
+
+    @property
+    def copies(self) -> str:
+        """The safest place of a snapshot: `other_region`, `other_machine` or `one_copy`; `empty` if it is unused."""
+        return str(self.raw.get("protection", {}).get("copies", "one_copy"))

@@ -1,12 +1,13 @@
 //! A run's mounts: counts the files of lasting volumes where no file system limits them, and explains refused writes.
 
-use crate::program::platform::is_slurm;
+use crate::program::platform::is_pod;
 use crate::program::processes::pids;
 use crate::proto;
 use adapter_builtin::command::fullness::{Change, Fullness};
 use adapter_contract::job::RunMount;
 use adapter_contract::volume::{WORKSPACE_STORAGE_VARIABLE, WORKSPACE_VARIABLE};
 use adapter_entry::Entry;
+use adapter_files::log;
 use adapter_files::volume::{Allowance, too_full, used_bytes};
 use adapter_protocol::wire::{MOUNTS_VARIABLE, read_mounts};
 use std::path::{Path, PathBuf};
@@ -67,6 +68,8 @@ struct Counted {
     /// The path of a volume, or `None` for the scratch storage.
     volume: Option<String>,
     folders: Vec<PathBuf>,
+    /// The folder of logs that lie within `folders`. They are not counted, because they give way to the files.
+    logs: Option<PathBuf>,
     size_bytes: u64,
     fullness: Fullness,
 }
@@ -74,22 +77,33 @@ struct Counted {
 impl Counted {
     fn volume(mount: RunMount) -> Option<Self> {
         let size_bytes = mount.size_bytes.filter(|size| !has_own_limit(&mount, *size))?;
-        Some(Self { volume: Some(mount.path), folders: vec![mount.source], size_bytes, fullness: Fullness::default() })
+        Some(Self {
+            volume: Some(mount.path),
+            folders: vec![mount.source],
+            logs: None,
+            size_bytes,
+            fullness: Fullness::default(),
+        })
     }
 
     /// Only Kubernetes ends a job for its scratch files, and only there is `/tmp` the run's own. Inputs do not count.
     fn scratch(folder: PathBuf, storage_bytes: u64) -> Option<Self> {
-        std::env::var_os("KUBERNETES_SERVICE_HOST").filter(|_| !is_slurm())?;
+        is_pod().then_some(())?;
         let mut folders = vec![PathBuf::from("/tmp")];
+        let logs = Some(folder.clone());
         folders.extend(Some(folder).filter(|folder| !folder.starts_with("/tmp")));
 
-        let mut scratch = Self { volume: None, folders, size_bytes: storage_bytes, fullness: Fullness::default() };
+        let mut scratch =
+            Self { volume: None, folders, logs, size_bytes: storage_bytes, fullness: Fullness::default() };
         scratch.size_bytes = storage_bytes.saturating_add(scratch.used_bytes(|| true)?);
         Some(scratch)
     }
 
     fn used_bytes(&self, goes_on: impl Fn() -> bool) -> Option<u64> {
-        self.folders.iter().map(|folder| used_bytes(folder, &goes_on)).sum()
+        let log_bytes = || self.logs.as_ref().and_then(|folder| log::stored_bytes(folder).ok()).unwrap_or(0);
+        let before = log_bytes();
+        let bytes = self.folders.iter().map(|folder| used_bytes(folder, &goes_on)).sum::<Option<u64>>()?;
+        Some(bytes.saturating_sub(before.max(log_bytes())))
     }
 }
 

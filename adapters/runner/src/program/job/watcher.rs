@@ -16,21 +16,25 @@ use crate::program::spool::Spool;
 use crate::program::transfers::{Progress, Transfer};
 use crate::program::{REPORT_WITHIN, Setting, outputs};
 use crate::proto;
+use adapter_builtin::command::leftovers;
 use adapter_builtin::command::port::Port;
 use adapter_builtin::command::termination::{self, Termination};
 use adapter_builtin::command::variables::CHIPS;
 use adapter_contract::job::RunOptions;
+use adapter_contract::run_key::key_of;
+use adapter_contract::sync::lock;
 use adapter_files::checkpoint::Ending;
 use adapter_files::limits::{FROZEN_MS_MAX, Limit, LimitsHit, SAVING_GRACE_MS};
+use adapter_files::outputs::report::KilledProcesses;
 use adapter_files::ranks::Rank;
-use adapter_files::remote::{self, UploadEvent};
+use adapter_files::remote::{self, UploadEvent, UploadingRun};
 use adapter_files::shared::worse_ending;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::Signal;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::ExitStatus;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::process::Child;
 use tokio::task::JoinHandle;
@@ -68,6 +72,10 @@ pub(super) struct Watcher {
     /// Set if its files will be combined with those of other ranks.
     pub rank: Option<Rank>,
     pub streamed: Option<StreamedOutput>,
+    /// The run as its uploads know it. Its lease goes on after the command has been stopped.
+    uploading: Option<UploadingRun>,
+    /// The processes that outlived the command.
+    leftovers: Option<KilledProcesses>,
     checkpoint_warning: Option<String>,
     progress: Progress,
     /// The run was cancelled, or rejected by the gateway.
@@ -105,6 +113,11 @@ impl Watcher {
     ) -> Self {
         let in_chunks = order.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE);
         let is_on_request = in_chunks && saver.as_ref().is_some_and(|saver| saver.is_rank);
+        let lease_until = Arc::new(Mutex::new(started.checked_add(lease).filter(|_| order.freeze_on_lapse)));
+        let uploading = key_of(&setting.run).map(|key| {
+            let job = order.env.get(cpi::task::job::TASK_VARIABLE).and_then(|id| id.parse().ok()).unwrap_or(key.task);
+            UploadingRun { key, job, lease_until }
+        });
 
         Self {
             memory: MemoryMonitor::new(child.id()),
@@ -123,6 +136,8 @@ impl Watcher {
             delivery: Delivery::start(setting, &channels, is_on_request),
             rank: None,
             streamed: None,
+            uploading,
+            leftovers: None,
             checkpoint_warning: None,
             progress: Arc::clone(&setting.progress),
             is_unwanted: false,
@@ -214,6 +229,7 @@ impl Watcher {
         }
         // Kill leftover processes, then drain their output.
         if has_children() {
+            self.note_leftovers(exited_at).await;
             self.saver.iter_mut().for_each(Saver::before_signal);
             let _ = tokio::task::spawn_blocking(|| pids().kill_all()).await;
             has_children();
@@ -250,6 +266,17 @@ impl Watcher {
             }
         }
         self.channels.finish(Ended { end, at: Instant::now(), notice: self.notice, sources });
+    }
+
+    /// Records the processes that remain of a command that has ended by itself.
+    async fn note_leftovers(&mut self, exited_at: Instant) {
+        if self.cause.is_some() {
+            return;
+        }
+
+        let secrets = self.options.secrets.clone();
+        let find = move || leftovers::find(|| pids().list_quickly(), exited_at, &secrets);
+        self.leftovers = tokio::task::spawn_blocking(find).await.unwrap_or_default();
     }
 
     /// Returns whether the command fails because it has used up the inodes.
@@ -370,6 +397,7 @@ impl Watcher {
     ) -> (outputs::Outputs, Option<Reason>) {
         let mut ending = outputs::ending(&self.folder, &self.order, &self.options);
         ending.rank = self.rank;
+        ending.killed = self.leftovers.take();
         (ending.failure, ending.limits) = (failure, self.limits.hits());
         ending.upload_failure = upload_failure;
         ending.upload_events = upload_events;
@@ -389,16 +417,24 @@ impl Watcher {
         let needed = tokio::task::spawn_blocking(move || remote::upload_time(&work, &uploads, u64::MAX)).await;
         let (work, limit) = (self.folder.join("work"), left.max(needed.unwrap_or_default()));
         let (sender, events) = std::sync::mpsc::channel();
-        let mut upload =
-            Transfer::upload(&work, &self.order, &self.options, self.rank, limit, Arc::clone(&self.progress), sender);
+        let (run, progress) = (self.uploading.clone(), Arc::clone(&self.progress));
+        let mut upload = Transfer::upload(&work, &self.order, &self.options, run, self.rank, limit, progress, sender);
         loop {
             tokio::select! {
                 done = upload.finished() => return (events.try_iter().collect(), done),
-                Some(control) = self.channels.control_rx.recv() => if !matches!(control, JobControl::Renew(_)) {
+                Some(control) = self.channels.control_rx.recv() => if let JobControl::Renew(ttl) = control {
+                    self.renew_uploads(ttl);
+                } else {
                     self.is_rejected |= matches!(control, JobControl::Abandon);
                     upload.stop(Reason::new(ReasonCode::Cancelled, "by its owner"));
                 },
             }
+        }
+    }
+
+    fn renew_uploads(&self, ttl: Duration) {
+        if let Some(run) = self.uploading.as_ref().filter(|_| self.order.freeze_on_lapse) {
+            *lock(&run.lease_until) = Instant::now().checked_add(ttl);
         }
     }
 
@@ -446,8 +482,14 @@ impl Watcher {
     /// Looks for the traces of limits after the command has ended. The values of the platform's limits are unknown.
     fn examine_limits(&mut self, has_failed: bool) {
         self.report_oom_kills();
-        if self.logs.lengths()[..2].iter().any(|length| *length > self.order.log_bytes_max) {
-            self.report(Limit::Log, Some(self.order.log_bytes_max));
+        if self.logs.is_cut() {
+            // The gateway still has what it received in time, up to the whole storage.
+            let storage_bytes = self.order.log_storage_bytes;
+            if storage_bytes == 0 {
+                self.report(Limit::Log, Some(self.order.log_bytes_max));
+            } else if self.logs.lengths().iter().sum::<u64>() > storage_bytes {
+                self.report(Limit::LogStorage, None);
+            }
         }
         if has_failed {
             Limit::suggested_by(&self.logs.tails()).into_iter().for_each(|limit| self.report(limit, None));
@@ -473,6 +515,7 @@ impl Watcher {
         self.is_unwanted |= !matches!(control, JobControl::Renew(_));
         match control {
             JobControl::Renew(ttl) => {
+                self.renew_uploads(ttl);
                 if self.kill_at.is_none() {
                     self.lease_until = Instant::now().checked_add(ttl);
                     if !self.is_suspended {

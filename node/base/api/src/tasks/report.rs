@@ -18,12 +18,15 @@ pub struct RunReportView {
     pub outputs: Vec<OutputNoteView>,
     /// The limits that the run hit.
     pub limits: Vec<LimitHitView>,
+    /// The processes that were still running when the command ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub killed: Option<KilledProcessesView>,
     /// New and changed files that are no declared output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_behind: Option<LeftBehindView>,
-    /// Archives that stay in `region` until they are requested with `fetch`.
+    /// Archives that move from `region` to the origin. Request one with `fetch` before its download.
     pub kept: Vec<ArtifactView>,
-    /// When `kept` expires; RFC 3339 UTC.
+    /// When `kept` expires; RFC 3339 UTC. Absent while it waits for its download.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_until: Option<String>,
 }
@@ -35,7 +38,8 @@ pub struct OutputNoteView {
     pub path: String,
     /// `entry_skipped`: it lacks one entry. `not_uploaded`: it is among the task's artifacts instead of in its object
     /// store. `not_returned`: it could not be collected. `unchanged`: it is an input that the run did not touch, and was
-    /// not returned. `has_inputs`: it was returned with such inputs. More kinds may be added.
+    /// not returned. `has_inputs`: it was returned with such inputs. `ranks_differ`: ranks wrote different versions,
+    /// which are under `.causeway-ranks/RANK/`. More kinds may be added.
     pub kind: String,
     /// The cause.
     pub detail: String,
@@ -51,6 +55,15 @@ pub struct LimitHitView {
     pub value: Option<u64>,
     /// A sentence that names the flag or field to raise.
     pub message: String,
+}
+
+/// The processes that a command left running when it ended by itself, and that were killed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct KilledProcessesView {
+    /// How many there were, on all ranks.
+    pub count: u64,
+    /// Up to 10 distinct command lines, shortened and without secrets.
+    pub commands: Vec<String>,
 }
 
 /// The files that a run left behind.
@@ -82,7 +95,7 @@ pub struct LeftBehindView {
 /// A file that a run left behind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LeftFileView {
-    /// Relative to the run's directory.
+    /// Relative to the run's directory. Temporary files are below `.causeway-tmp`, `.causeway-var-tmp` or `.causeway-tmpdir`.
     pub path: String,
     /// Its length.
     pub size_bytes: u64,

@@ -9,7 +9,9 @@ use crate::terminal;
 use cpi::reason::ReasonCode;
 use node_api::page::Page;
 use node_api::tasks::TaskView;
-use node_api::tasks::report::{LEFT_BEHIND, LeftBehindView, LeftFileView, OutputNoteView, RunReportView};
+use node_api::tasks::report::{
+    KilledProcessesView, LEFT_BEHIND, LeftBehindView, LeftFileView, OutputNoteView, RunReportView,
+};
 use std::path::Path;
 use std::time::Duration;
 
@@ -114,12 +116,14 @@ fn lines(report: &RunReportView, task: &TaskView, checkpoint: Option<&str>, is_c
         }
         "unchanged" => format!("output {path:?} was not returned: {detail}"),
         "has_inputs" => format!("output {path:?} is not all new: {detail}"),
+        "ranks_differ" => format!("output {path:?} differs between ranks: {detail}"),
         _ => format!("output {path:?} is lost: {detail}"),
     };
     // Only the last run's outputs count, and its reason may have named a limit already.
     let is_new = |message: &String| !task.reason.as_ref().is_some_and(|reason| reason.detail.contains(message));
     let limits = report.limits.iter().map(|hit| hit.message.clone()).filter(is_new);
     let warnings = report.outputs.iter().filter(|_| is_last).map(note).chain(limits);
+    let warnings = warnings.chain(report.killed.as_ref().map(killed_warning));
     let prefix = if task.runs > 1 { format!("run {}: ", report.run) } else { String::new() };
     let mut lines: Vec<String> = warnings.map(|warning| format!("warning: {prefix}{warning}")).collect();
     let Some(left) = &report.left_behind else { return lines };
@@ -152,6 +156,16 @@ fn lines(report: &RunReportView, task: &TaskView, checkpoint: Option<&str>, is_c
     lines
 }
 
+fn killed_warning(KilledProcessesView { count, commands }: &KilledProcessesView) -> String {
+    let what =
+        if *count == 1 { "a background process was".to_owned() } else { format!("{count} background processes were") };
+    let commands: Vec<String> = commands.iter().map(|command| format!("`{command}`")).collect();
+    format!(
+        "{what} killed when the command ended: {}; to let such work finish, end the script with `wait`",
+        commands.join(", ")
+    )
+}
+
 fn is_all_kept(left: &LeftBehindView) -> bool {
     left.kept_files >= left.files && left.problem.is_none()
 }
@@ -181,18 +195,18 @@ fn file_lines(largest: &[&LeftFileView], count: u64) -> Vec<String> {
 
 fn keeping_lines(report: &RunReportView, left: &LeftBehindView, id: &str) -> Vec<String> {
     let mut lines = Vec::new();
-    let (region, limit) = (&report.region, bytes(left.bytes_max));
+    let limit = bytes(left.bytes_max);
     if !is_all_kept(left) {
         let why = left.problem.clone().unwrap_or_else(|| format!("the limit is {limit}"));
         lines.push(format!("warning: {} of {} were kept: {why}", left.kept_files, left.files));
     }
     let until = report.kept_until.as_ref().and_then(|at| at.parse::<jiff::Timestamp>().ok());
-    if let Some((archive, until)) = report.kept.first().zip(until) {
-        let until = until.strftime("%Y-%m-%d %H:%M UTC");
+    if let Some(archive) = report.kept.first() {
         if archive.expired {
-            lines.push(format!("{region} kept them until {until}"));
+            lines.push("they are no longer kept".to_owned());
         } else {
-            lines.push(format!("{region} keeps them (up to {limit}) until {until}. To download them:"));
+            let until = until.map_or("their download".to_owned(), |at| at.strftime("%Y-%m-%d %H:%M UTC").to_string());
+            lines.push(format!("they are kept (up to {limit}) until {until}. To download them:"));
             lines.push(format!("  causeway task artifacts {id} {} --output .", archive.path));
         }
     }

@@ -1,5 +1,6 @@
 //! Renders the outputs of a task: which are archives, which are executable, and which were not returned.
 
+use adapter_files::outputs::gang::{VARIANTS_FOLDER, VARIANTS_OUTPUT};
 use adapter_files::outputs::{archive_folder, archived_output, executable_outputs, is_result_of};
 use consensus_core::negotiation::{FileRef, RunOutcome};
 use cpi::task::OutputFile;
@@ -23,7 +24,8 @@ pub(crate) fn outputs_view(declared: &[OutputFile], uploads: &[Upload], outcome:
     let paths = declared.iter().map(|output| &output.path).chain(uploads.iter().map(|upload| &upload.path));
     let executable: Vec<usize> = outcome.logs.iter().flat_map(|log| executable_outputs(&log.path)).collect();
     let view = |(index, file): (usize, &FileRef)| {
-        let archive_of = archived_output(paths.clone().map(String::as_str), &file.path);
+        let variants = (file.path == VARIANTS_OUTPUT).then_some(VARIANTS_FOLDER);
+        let archive_of = archived_output(paths.clone().map(String::as_str), &file.path).or(variants);
         ArtifactView {
             archive_of: archive_of.map(str::to_owned),
             unpack_into: archive_of.map(|path| archive_folder(path).to_owned()),

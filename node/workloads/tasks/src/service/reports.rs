@@ -1,15 +1,17 @@
 //! Reads the reports of a task's ended runs, and fetches on request what a run left behind at its provider.
 
+use super::TaskService;
 use super::deferred::driver::stored_document;
 use super::error::TaskError;
 use super::outputs::file_view;
-use super::{TaskService, now_ms};
+use crate::negotiation::TaskEntry;
 use adapter_files::limits::LimitHit;
 use adapter_files::outputs::report::{REPORT_BYTES_MAX, REPORT_LOG, Report};
 use consensus_base::time::Timestamp;
 use consensus_core::negotiation::{Cause, EndedRun, FileRef};
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use node_api::storage::ResultKind;
 use node_api::tasks::ArtifactView;
 use node_api::tasks::report::{LEFT_BEHIND, RunReportView};
 use node_api::time::rfc3339;
@@ -51,16 +53,23 @@ impl TaskService {
                 if fetch == Some(file.digest) {
                     self.fetch_kept(&run, &file).await.map_err(TaskError::Refused)?;
                 }
-                let until = run.at.0.saturating_add(kept.for_ms.min(self.parts.results_ms));
-                let expired = now_ms() >= until && !self.parts.store.names(id, &file.digest);
+                let is_old = self.check_retention(id).is_err() && !self.parts.store.names(id, &file.digest);
+                let expired = is_old || self.parts.store.is_discarded(id, &file.digest);
                 let top = Some(".".to_owned());
                 view.kept =
                     vec![ArtifactView { archive_of: top.clone(), unpack_into: top, expired, ..file_view(&file) }];
-                view.kept_until = Some(rfc3339(Timestamp(until)));
+                view.kept_until = self.left_behind_expiry(&task).filter(|_| !expired);
             }
             views.push(view);
         }
         Ok(views)
+    }
+
+    fn left_behind_expiry(&self, task: &TaskEntry) -> Option<String> {
+        let results = self.results();
+        let fetch = results.read(task).ok()?.of(ResultKind::LeftBehind);
+        let expiry_ms = results.expiry_ms(task.record.task, task.summary.ended.map(|at| at.0), fetch).ok()??;
+        Some(rfc3339(Timestamp(expiry_ms)))
     }
 
     /// The API has the field names of the stored report.
@@ -71,6 +80,7 @@ impl TaskService {
             "region": self.parts.members.region(run.provider),
             "outputs": report.outputs,
             "limits": report.limits.iter().map(limit).collect::<Vec<_>>(),
+            "killed": report.killed,
             "left_behind": report.left_behind,
             "kept": [],
         }))

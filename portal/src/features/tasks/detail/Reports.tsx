@@ -1,4 +1,4 @@
-/** What a task's ended runs report: the limits that they hit, undelivered outputs, and the files that they left behind. */
+/** What a task's ended runs report: the limits that they hit, undelivered outputs, and the files and processes left behind. */
 
 import { Alert } from 'antd';
 import { Fragment, type ReactNode } from 'react';
@@ -16,15 +16,18 @@ import { Download } from './Download';
 const t = texts({
   run: [(run: number) => `Run ${run}: `, (run: number) => `第 ${run} 次运行：`],
   limit: [(value: string) => `The limit was ${value}.`, (value: string) => `上限为 ${value}。`],
+  killed: [
+    (count: string) =>
+      `Background processes killed when the command ended: ${count}. To let them finish, end the script with "wait".`,
+    (count: string) => `命令结束时有 ${count} 个后台进程被终止。如需等待其完成，请在脚本末尾加上 wait。`,
+  ],
   left: ['Files left behind', '遗留文件'],
   leftAre: [
     (count: string, size: string) => `New files that are not outputs: ${count} (${size}).`,
     (count: string, size: string) => `未声明为输出的新文件共 ${count} 个，合计 ${size}。`,
   ],
-  until: [
-    (region: string, time: string) => `Kept in ${region} until ${time}.`,
-    (region: string, time: string) => `在 ${region} 保留至 ${time}。`,
-  ],
+  untilDownload: ['Kept until their download.', '下载之前一直保留。'],
+  until: [(time: string) => `Kept until ${time}.`, (time: string) => `保留至 ${time}。`],
   partly: [
     (count: string, size: string) => `Only ${count} could be kept; the limit is ${size}.`,
     (count: string, size: string) => `仅保留了其中 ${count} 个，上限为 ${size}。`,
@@ -59,6 +62,10 @@ const noteLabel = labels({
   not_returned: ['An output could not be collected', '未能取回输出'],
   unchanged: ['An input that the run did not touch was not returned', '未被改动的输入文件不作为输出取回'],
   has_inputs: ['An output contains inputs that the run did not touch', '输出中包含未被改动的输入文件'],
+  ranks_differ: [
+    'Ranks wrote different versions of an output; see the folder .causeway-ranks',
+    '各 rank 写入的输出内容不同，请查看 .causeway-ranks 文件夹',
+  ],
   other: ['An output was not delivered as asked', '输出未按要求交付'],
 });
 
@@ -71,12 +78,12 @@ function limitText({ limit, value, message }: Schema['LimitHitView']): string {
 }
 
 function LeftBehind({ task, report, prefix }: { task: Task; report: Report; prefix: string }): ReactNode {
-  const { left_behind: left, kept, kept_until, region } = report;
+  const { left_behind: left, kept, kept_until } = report;
   if (!left) return null;
   const notes = [
     t.leftAre(number(left.files), bytes(left.size_bytes)),
     left.kept_files < left.files && t.partly(number(left.kept_files), bytes(left.bytes_max)),
-    kept_until && kept.some(({ expired }) => !expired) && t.until(region, dateTime(kept_until)),
+    kept.some(({ expired }) => !expired) && (kept_until ? t.until(dateTime(kept_until)) : t.untilDownload),
     left.problem,
   ];
   const downloads = kept.map(({ path, digest, expired }) => (
@@ -124,6 +131,18 @@ export function Reports({ task }: { task: Task }): ReactNode {
         {report.limits.map((hit) => (
           <Alert key={hit.limit} showIcon type="warning" title={prefix + limitText(hit)} />
         ))}
+        {report.killed && (
+          <Alert
+            showIcon
+            type="warning"
+            title={prefix + t.killed(number(report.killed.count))}
+            description={report.killed.commands.map((command) => (
+              <div key={command} className="error-detail">
+                <code>{command}</code>
+              </div>
+            ))}
+          />
+        )}
         {[...new Set(report.outputs.map(({ kind }) => kind))].map((kind) => (
           <Alert
             key={kind}

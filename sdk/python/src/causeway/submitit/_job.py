@@ -6,7 +6,7 @@ import shutil
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -14,10 +14,10 @@ import submitit
 from submitit.core import core, utils
 
 from .._http import Outage
-from ..client import Client
+from ..client import Client, _decoded
 from ..errors import ApiError, CausewayError, TaskFailed
-from ..models import Artifact, Stream, Task
-from ._runtime import RESULTS
+from ..models import Artifact, LogEntry, Stream, Task
+from ._runtime import FOLDER, RESULTS
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -32,6 +32,16 @@ STATES = {
 }
 POLL_SECONDS_MIN = 0.5
 POLL_SECONDS_MAX = 30.0
+
+
+def _write_log(file: Path, entries: Iterator[LogEntry]) -> None:
+    """Replaces `file` with a log of any size, unless that cannot be read."""
+    texts = _decoded(entries)
+    first = next(texts, "")
+
+    with file.open("w", encoding="utf-8") as sink:
+        sink.write(first)
+        sink.writelines(texts)
 
 
 class Watcher(core.InfoWatcher):
@@ -209,12 +219,25 @@ class CausewayJob(submitit.Job[R]):
         return min(errors, key=lambda error: not isinstance(error, utils.FailedJobError), default=None)
 
     def download(self, folder: str | os.PathLike[str] = ".") -> list[Path]:
-        """Waits for the job, and saves its `causeway_outputs` as `Client.outputs` does."""
+        """Waits for the job, and saves its `causeway_outputs` as `Client.outputs` does.
+
+        If it returned none, this saves all files that it wrote. Otherwise a warning names the others.
+        """
         self.wait()
         client = self.watcher.client
         task = client.get(self.job_id.replace("_", "."))
         outputs = [artifact for artifact in client._stored_outputs(task) if not _has_results(artifact)]
-        return client._save(outputs, Path(folder), task, are_outputs=True)
+        if outputs:
+            client._report_once(task)
+            return client._save(outputs, Path(folder), task, are_outputs=True)
+
+        # The executor's own files, such as the pickled state, are of no use to the caller.
+        own = Path(folder) / FOLDER
+        is_new = not own.exists()
+        written = client.left_behind(task, folder)
+        if is_new:
+            shutil.rmtree(own, ignore_errors=True)
+        return [path for path in written if not path.is_relative_to(own)]
 
     def _get_outcome_and_result(self) -> tuple[str, Any]:
         if self.paths.result_pickle.exists():
@@ -272,7 +295,7 @@ class CausewayJob(submitit.Job[R]):
             files: dict[Stream, Path] = {"stdout": paths.stdout, "stderr": paths.stderr}
             for stream, file in files.items():
                 try:
-                    file.write_text(self.watcher.client.logs(task, stream=stream, rank=rank), "utf-8")
+                    _write_log(file, self.watcher.client.log_entries(task, stream=stream, rank=rank))
                 except ApiError as error:
                     # The result may be there although the log has expired, or was lost with its machine.
                     logging.getLogger("causeway").warning("cannot read the log of job %s: %s", self.job_id, error)

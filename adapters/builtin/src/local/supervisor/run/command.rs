@@ -1,6 +1,7 @@
 //! The main step of a run: starts its command, waits for it, and ends the processes that it leaves behind.
 
 use super::{Step, Supervision, notify_node};
+use crate::command::leftovers;
 use crate::command::port::Port;
 use crate::local::container::Start;
 use crate::local::folder::NoticeState;
@@ -13,6 +14,7 @@ use nix::unistd::Pid;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
+use std::time::Instant;
 
 /// After the main process has exited, others that hold its output open may continue until they are silent this long.
 const LINGER_QUIET_MS: u64 = 1000;
@@ -29,7 +31,10 @@ impl Supervision<'_> {
         let counts_from_ms = if self.lapsed { self.frozen_until_ms } else { self.started_ms };
         self.time_limit_ms = counts_from_ms.saturating_add(self.record.request.max_runtime_ms);
 
-        self.begin_checkpoints();
+        if let Err(reason) = self.begin_checkpoints() {
+            self.cause = Some(reason);
+            return Ok(());
+        }
         if let Some(member) = &mut self.shared {
             member.set_running();
         }
@@ -52,8 +57,12 @@ impl Supervision<'_> {
         }
         notify_node(self.name, NoticeState::Running);
         self.status = Some(self.wait_for_child()?);
+        let exited_at = Instant::now();
         self.end_periodic_checkpoints();
         self.linger()?;
+        if self.cause.is_none() && !self.killed {
+            self.leftovers = leftovers::find(|| self.pids().list_quickly(), exited_at, &self.secrets);
+        }
         self.kill_all();
         self.logs.drain();
         self.examine_limits();

@@ -7,7 +7,7 @@ use crate::local::supervisor::sys;
 use crate::local::{clock, folder};
 use adapter_contract::contract::{RunEnd, Usage};
 use adapter_files::outputs::report::KEEP_UPLOADS_VARIABLE;
-use adapter_files::outputs::{Collected, Ending};
+use adapter_files::outputs::{Collected, Ending, TemporaryFolder};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
@@ -45,6 +45,11 @@ impl Supervision<'_> {
             (&self.record.request, [folder::WORK, folder::OUTPUTS].map(|name| self.folder.path(name)));
         let mut ending = Ending::new(work, archives, request.outputs.clone(), &self.record.options);
         ending.rank = self.rank;
+        ending.killed = self.leftovers.clone();
+        ending.temporary = vec![
+            TemporaryFolder::tmp(self.folder.path(folder::TMP)),
+            TemporaryFolder::var_tmp(self.folder.path(folder::VAR_TMP)),
+        ];
         ending.in_chunks = self.record.moves_chunks();
         ending.keeps_uploads = request.env.contains_key(KEEP_UPLOADS_VARIABLE);
         ending.volumes = request.volumes.iter().map(|volume| volume.path.clone()).collect();

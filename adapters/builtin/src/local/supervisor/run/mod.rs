@@ -29,6 +29,7 @@ use crate::local::group::RunGroup;
 use crate::local::{clock, folder, own_network, secrets};
 use adapter_contract::contract::{RunEnd, Usage};
 use adapter_contract::job::RunSecrets;
+use adapter_files::outputs::report::KilledProcesses;
 use adapter_files::remote::UploadEvent;
 use adapter_files::space::InodeWatch;
 use cpi::reason::{Reason, ReasonCode};
@@ -83,10 +84,12 @@ fn supervise(launch: &Launch, name: &str) -> io::Result<()> {
     supervision.join_shared_folder();
     supervision.wait_at_barrier()?;
     supervision.wait_for_shared_folder()?;
+    if supervision.cause.is_none() {
+        supervision.ending().record_inputs();
+    }
     supervision.prepare_checkpoint_paths();
     if supervision.cause.is_none() {
         supervision.rank = supervision.record.rank().map(adapter_files::ranks::Rank::begin);
-        supervision.ending().record_inputs();
         supervision.run_command()?;
     }
 
@@ -164,6 +167,8 @@ struct Supervision<'a> {
     /// Messages from a transfer process.
     reports: Option<UnixDatagram>,
     upload_events: Vec<UploadEvent>,
+    /// The processes that outlived the command.
+    leftovers: Option<KilledProcesses>,
     /// How the command ended, if it ran.
     status: Option<WaitStatus>,
     /// Why the supervisor itself ended the run, or why a step before the command failed.
@@ -269,7 +274,7 @@ impl<'a> Supervision<'a> {
             Ok(secrets) => secrets,
             Err(reason) => return Ok(Err(reason)),
         };
-        let logs = Logs::open(&folder.0, launch.settings.log_bytes_max, &secrets)?;
+        let logs = Logs::open(&folder.0, limits::log_limit(&launch.settings, request), &secrets)?;
         let processes_max = limits::processes_max(launch.settings.processes_max, request.need.cpu_milli);
         let group = launch.controllers.group_of(&record.group_name());
         if let Some(group) = &group
@@ -307,6 +312,7 @@ impl<'a> Supervision<'a> {
             exited: None,
             reports: None,
             upload_events: Vec::new(),
+            leftovers: None,
             status: None,
             cause: None,
             cancelled: false,

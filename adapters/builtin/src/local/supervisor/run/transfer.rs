@@ -7,7 +7,7 @@ use crate::local::supervisor::child::Child;
 use crate::local::supervisor::scratch::allowance;
 use crate::local::supervisor::sys;
 use crate::local::{clock, folder};
-use adapter_files::remote::{self, Settings, UploadEvent};
+use adapter_files::remote::{self, Settings, UploadEvent, UploadingRun};
 use adapter_files::space::Ledger;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::{SigSet, Signal};
@@ -102,6 +102,8 @@ impl Supervision<'_> {
         let settings = Settings {
             env: request.env.clone().into_iter().chain(secrets).collect(),
             bytes_max: Some(allowance(request)),
+            // The supervisor freezes this process when the lease expires.
+            run: Some(UploadingRun { key: request.key, job: request.job_id(), lease_until: Arc::default() }),
             ..Settings::default()
         };
         let enter = || -> io::Result<_> {
