@@ -51,7 +51,7 @@ use node_tasks::records::{TaskRecords, TaskRecordsError};
 use node_tasks::run_peers::RunPeers;
 use node_tasks::service::arrivals::Arrivals;
 use node_tasks::service::holdings::is_excluded;
-use node_tasks::service::retention::{TaskRetention, keep_swept};
+use node_tasks::service::retention::TaskRetention;
 use node_tasks::service::storage::chunk_project;
 use node_tasks::service::{TaskParts, TaskService};
 use node_telemetry::background;
@@ -166,9 +166,7 @@ pub struct Placement {
 /// The owner label for this node's work on platforms shared by several nodes. It is stable across key rotation,
 /// renaming and registry recovery.
 pub(crate) fn owner_of(federation: Federation, me: MemberId) -> String {
-    let mut owner = ContentDigest::of(&[&federation.id[..], &me.0.to_be_bytes()[..]].concat()).hex();
-    owner.truncate(32);
-    owner
+    node_artifacts::engine_owner(&federation.id, me)
 }
 
 impl Placement {
@@ -220,7 +218,10 @@ impl Placement {
             ArtifactFetcher::new(*me, store.clone(), Arc::new(mesh.clone())).bounded(config.artifacts.total_bytes_max);
         store.set_transfers(config.transfers.clone());
         store.serve_progress(mesh);
-        store.set_results_ms(config.artifacts.result_ttl_s.saturating_mul(1000));
+        let keeps_unfetched = config.artifacts.result_ttl_s == 0;
+        let results_s = if keeps_unfetched { config.artifacts.fetched_ttl_s } else { config.artifacts.result_ttl_s };
+        let results_ms = results_s.saturating_mul(1000);
+        store.set_results_ms(results_ms);
 
         // A plugin of that name replaces the built-in backend.
         let has_workers = config.adapters.plugin.iter().all(|plugin| plugin.name != WORKERS_BACKEND);
@@ -240,8 +241,9 @@ impl Placement {
         let (reports, reports_in) = mpsc::channel(RUNS_WAITING_MAX);
         let section = &config.negotiation;
         let mut negotiator = negotiation_config(section);
-        let result_ms_max = &mut negotiator.provider.result_ms_max;
-        *result_ms_max = config.artifacts.result_ttl_s.saturating_mul(1000).max(*result_ms_max);
+        let provider = &mut negotiator.provider;
+        provider.result_ms_max = results_ms.max(provider.result_ms_max);
+        provider.unclaimed_ms_max = if keeps_unfetched { UNCLAIMED_MS_MAX } else { provider.result_ms_max };
         // Read once; `follow_dictionary` sends later releases to the negotiator.
         let dictionary = (parts.dictionary)();
         let evidence = EvidenceQueue::new(*me, Arc::clone(&plugins));
@@ -310,6 +312,7 @@ impl Placement {
             cache: cache.clone(),
             runs: table.clone(),
             data_dir: config.data.dir.clone(),
+            custodian_regions: config.negotiation.custodian_regions.clone(),
             stop: stop.clone(),
         });
         backends.add_folder_source(datasets.clone());
@@ -365,21 +368,18 @@ impl Placement {
         background::spawn("disk_watch", disk_watch::watch(store.clone(), negotiation.clone(), stop.clone()));
         let retention = Retention {
             unpinned: Duration::from_secs(config.artifacts.unused_ttl_s),
-            results: Duration::from_secs(config.artifacts.result_ttl_s),
+            results: Duration::from_secs(results_s),
         };
         let collected = (store.clone(), Arc::clone(negotiation.read_model()), retention);
         background::every("artifact_collection", storage::COLLECT_EVERY, stop, collected, storage::collect);
         storage::keep_chunks(&store, &parts.records, stop);
         let kept = TaskRetention {
-            results_ms: config.artifacts.result_ttl_s.saturating_mul(1000),
+            results_ms,
+            keeps_unfetched,
             tasks_ms: config.data.task_ttl_s.saturating_mul(1000),
             tasks_max: config.data.ended_tasks_max,
             keys_ms: config.http.idempotency_ttl_s.saturating_mul(1000),
         };
-        background::spawn(
-            "task_retention",
-            keep_swept(Arc::clone(negotiation.read_model()), store.clone(), kept, stop.clone()),
-        );
         let (dictionary, release) = (Arc::clone(&parts.dictionary), parts.release.clone());
         background::spawn(
             "negotiation_dictionary",
@@ -398,7 +398,7 @@ impl Placement {
             .noting_copies(move |member, task| copies.note_copy(member, task))
             .noting_egress(note_egress)
             .noting_transfers(move |member, transfer| learner.note_transfer(member, transfer));
-        let (fetcher, results_ms) = (Arc::new(fetcher), config.artifacts.result_ttl_s.saturating_mul(1000));
+        let fetcher = Arc::new(fetcher);
         let service = TaskService::new(TaskParts {
             negotiation: negotiation.clone(),
             members: members.clone(),
@@ -409,6 +409,7 @@ impl Placement {
             store: store.clone(),
             arrivals: Arrivals::new(fetcher),
             results_ms,
+            keeps_unfetched,
             dictionary: Arc::clone(&parts.dictionary),
             idempotency_ttl_ms: config.http.idempotency_ttl_s.saturating_mul(1000),
             classifications: config.negotiation.classifications.clone(),
@@ -416,7 +417,8 @@ impl Placement {
         });
         let service = Arc::new(service.with_checkpoints(run_services.checkpoints.clone()));
         service.resolve_with(models);
-        let dataset_repair = datasets.0.repairer(config.negotiation.custodian_regions.clone());
+        node_tasks::service::retention::start(&service, kept, stop);
+        let dataset_repair = datasets.0.repairer();
         node_tasks::copies::start(&service, run_services.checkpoints.clone(), dataset_repair, stop);
         background::spawn("log_copies", Arc::clone(&service).keep_logs_copied(stop.clone()));
         service.spawn_background_tasks(stop);
@@ -445,6 +447,9 @@ impl Placement {
         })
     }
 }
+
+/// How long a provider keeps the results of a run for an origin that does not respond.
+const UNCLAIMED_MS_MAX: u64 = 365 * 86_400_000;
 
 /// Converts the `[negotiation]` section to the negotiator's configuration.
 pub fn negotiation_config(section: &NegotiationSection) -> NegotiationConfig {

@@ -22,6 +22,7 @@ export const ALERT_KINDS: Record<string, Pair> = {
   credit_note_rejected: ['A request for a credit note was rejected', '费用减免申请被驳回'],
   credit_note_requested: ['A credit note awaits a decision', '费用减免申请待处理'],
   denial_burst: ['Many denied requests', '大量请求被拒绝'],
+  volume_restored: ['A lost volume is restored from a snapshot', '丢失的存储卷已从快照恢复'],
   snapshot_overdue: ['A snapshot is overdue', '存储卷快照逾期'],
   storage_engine_failed: ['The storage engine fails', '存储引擎故障'],
   storage_not_owned: ['Another node owns the storage engine', '存储引擎归其他节点所有'],
@@ -71,7 +72,7 @@ export const ALERT_KINDS: Record<string, Pair> = {
   one_copy: ['Data has only one copy', '数据仅剩一个副本'],
   quote_too_low: ["A task's quote or budget is too low", '任务的报价上限或预算不足'],
   rent_uncovered: ['A hard limit does not cover the rent', '硬性限额不足以支付租金'],
-  results_expiring: ['Unfetched results expire soon', '尚未取回的结果即将过期'],
+  storage_short: ['Space for results is short', '结果存储空间不足'],
   checkpoint_lost: ['A checkpoint is lost', '检查点已丢失'],
   inputs_lost: ['Inputs of waiting tasks are lost', '等待中任务的输入已丢失'],
   results_lost: ['Results are lost', '结果已丢失'],
@@ -117,6 +118,7 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   credit_note_rejected: '请查看驳回理由；如有异议，可再次申请。',
   credit_note_requested: '请批准或驳回该费用减免申请。',
   denial_burst: SUSPICIOUS,
+  volume_restored: '快照之后的更改已丢失，请重做这部分工作。',
   snapshot_overdue: '请运行 `causeway volume snapshots` 查看原因。',
   storage_engine_failed: '请恢复存储服务、扩容，或更正其配置与凭据。其间新数据暂存于节点磁盘。',
   storage_not_owned:
@@ -168,7 +170,7 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   user_rejected: '如该用户已离职，请取消其任务并停用其账号；已暂停的 API 令牌会在其下次登录后恢复。',
   dataset_lost: '请用 causeway data put 重新上传，或从含文件的备份恢复，或删除该版本。',
   one_copy: '请下载这些数据，或用 causeway data copy 增加副本。',
-  results_expiring: '请下载结果，或用 causeway result keep 延长保留时间。',
+  storage_short: '请下载结果，或用 causeway result list 查看并删除不再需要的结果。',
   checkpoint_lost:
     '运行中的任务会在下次保存时替换它。已结束的任务可用 causeway task retry --fresh 重新开始，或用 causeway result delete 放弃。',
   inputs_lost: '请取消这些任务并重新提交，以再次上传输入。',

@@ -181,7 +181,8 @@ async fn a_ticket_opens_one_task_while_its_token_is_valid() {
         for (route, methods) in document["paths"].as_object().unwrap() {
             for (method, operation) in methods.as_object().unwrap() {
                 let is_own = route.starts_with("/v1/tasks/{id}") && !route.ends_with("/ticket")
-                    || (method == "get" && route == "/v1/artifacts/{digest}");
+                    || (method == "get" && route == "/v1/artifacts/{digest}")
+                    || route == "/v1/artifacts:received";
                 if !is_own && operation["x-permission-scope"] != "open" {
                     let parts: Vec<_> =
                         route.split('/').map(|part| if part.starts_with('{') { &done } else { part }).collect();

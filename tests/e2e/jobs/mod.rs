@@ -30,7 +30,9 @@ mod places;
 mod python;
 mod refused_services;
 mod results;
+mod retention;
 mod retries;
+mod saved_outputs;
 mod secrets;
 mod serving;
 mod shared_folder;
@@ -54,6 +56,8 @@ async fn commands_documents_and_retries_run_on_an_undisturbed_node() {
             documents::short_forms_and_an_imported_script_run_and_errors_have_lines,
             command::a_command_runs_with_the_current_folder_and_its_results_come_back,
             retries::retries_and_resumed_tasks_start_from_a_kept_checkpoint,
+            retries::continuations_are_further_runs_of_the_same_job,
+            retries::a_job_that_has_saved_never_starts_over_and_keeps_what_its_run_began_with,
             cleaning_up::one_command_stops_all_of_the_callers_work_and_nobody_elses
         ]
     )

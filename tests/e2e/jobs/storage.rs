@@ -30,7 +30,11 @@ async fn results_wait_in_a_full_store_until_others_are_deleted() {
     let first = start(&client, &job("first", 600_000)).await;
     let first = ended(&client, &first, WAIT_TIMEOUT).await.unwrap();
     ended(&client, &start(&client, &twins).await, WAIT_TIMEOUT).await.unwrap();
-    let (second, huge) = (start(&client, &job("second", 600_001)).await, start(&client, &job("huge", 2_000_000)).await);
+    let gate = start(&client, &task("gate", "sleep 600", json!({}))).await;
+    start(&client, &task("reader", "true", json!({ "after": gate, "inputs": ["task:twins/small"] }))).await;
+    // Once a result waits for space, the project can submit nothing more.
+    let (second, huge) = (job("second", 600_001), job("huge", 2_000_000));
+    let (second, huge) = tokio::join!(start(&client, &second), start(&client, &huge));
     for id in [&second, &huge] {
         ring.wait_for(0, &format!("/v1/tasks/{id}"), has("/reason/code", "disk_full")).await;
     }
@@ -44,9 +48,9 @@ async fn results_wait_in_a_full_store_until_others_are_deleted() {
     cli(&ring, 0, "task cancel second --yes");
     assert!(cli(&ring, 5, "result delete second --yes").contains("has not ended"));
 
-    start(&client, &task("reader", "true", json!({ "after": "huge", "inputs": ["task:twins/small"] }))).await;
     assert!(cli(&ring, 5, "result delete twins.1 --yes").contains("still needs"));
     cli(&ring, 0, "task cancel reader --yes");
+    cli(&ring, 0, "task cancel gate --yes");
     assert!(cli(&ring, 0, "result list").contains("twins"));
     assert!(cli(&ring, 0, "result delete twins --inputs --yes -o json").contains(r#""shared_bytes": 600"#));
     assert_eq!(output(&client, &first, "large").await.unwrap().len(), 600_000);
@@ -93,7 +97,7 @@ async fn a_large_result_has_a_second_copy_is_repaired_from_it_and_becomes_a_data
     cli(&ring, 0, "result keep model --for 90d");
     cli(&ring, 0, "data put weights task:model/out --copies 1");
     let after = get(&client, "model/results").await;
-    assert!(after["fetched"] == true && after["expires_at"].as_str() > before["expires_at"].as_str(), "{after}");
+    assert!(before["expires_at"].is_null() && after["fetched"] == true && after["expires_at"].is_string(), "{after}");
 
     cli(&ring, 0, "result delete model --yes");
     let folder = ring.folder().join("got");

@@ -116,8 +116,10 @@ pub struct ProviderPolicy {
     /// The longest that a run is kept without its lease, and the longest wait for a run's provider, in ms. Both follow
     /// the work at stake. Default 12 hours.
     pub frozen_ms_max: u64,
-    /// How long a result is kept for an origin that does not answer, in ms. Default 7 days.
+    /// The longest wait for a provider that has a run's results and does not answer, in ms. Default 7 days.
     pub result_ms_max: u64,
+    /// How long a result is kept for an origin that does not answer, in ms. Default 7 days.
+    pub unclaimed_ms_max: u64,
     /// A bug injected by a test. Default none; cannot be set in a configuration file.
     #[serde(skip)]
     pub flaw: Option<Flaw>,
@@ -158,6 +160,7 @@ impl Default for ProviderPolicy {
             discount_permille_max: 0,
             frozen_ms_max: 12 * 3_600_000,
             result_ms_max: 7 * 24 * 3_600_000,
+            unclaimed_ms_max: 7 * 24 * 3_600_000,
             flaw: None,
         }
     }

@@ -261,6 +261,8 @@ pub enum Input {
     },
     /// While true, the region takes no new work, because it has no space for inputs and results.
     DiskFull(bool),
+    /// While space is short: the origin that stores the most here, and what it is told when its work is declined.
+    StoresMost(Option<(MemberId, String)>),
     /// A provider's run has a line for the history of a task that this node holds.
     RunNote(MemberId, Attempt, super::RunNote),
     /// This region's operator evicts the runs of another region's task.

@@ -219,6 +219,7 @@ impl Negotiator {
             Input::Draining(draining) => provider.set_draining(draining),
             Input::OwnOnly(own_only) => provider.set_own_only(own_only),
             Input::DiskFull(full) => provider.set_disk_full(full),
+            Input::StoresMost(origin) => provider.set_stores_most(origin),
             Input::RunNote(from, attempt, note) => origin.run_note(now, from, attempt, note, out),
             Input::Evict { task, why } => provider.evict(now, task, &why, out),
             Input::ProjectQuota(project, quota) => origin.set_quota(&project, quota),

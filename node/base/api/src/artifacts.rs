@@ -15,7 +15,10 @@ pub struct StoredView {
 /// The most digests in a [`DigestList`].
 pub const DIGESTS_MAX: usize = 1000;
 
-/// Artifacts that a client intends to use.
+/// In the header `Prefer` of a download: it does not count as received until the client reports that.
+pub const EXPLICIT_RECEIPT: &str = "explicit-receipt";
+
+/// Artifacts that a client intends to use, or has received.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DigestList {

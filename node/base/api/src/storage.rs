@@ -143,6 +143,49 @@ pub struct StoredTaskView {
     pub state: String,
     /// Its inputs, outputs, logs and checkpoints. Content that tasks share counts for each.
     pub stored_bytes: u64,
+    /// When the last of them expires; RFC 3339 UTC. Null before its end, and while some wait for their download.
+    #[serde(default)]
+    pub expires_at: Option<String>,
+    /// The results that do not expire before its owner has downloaded them. For an array, those of one element.
+    #[serde(default)]
+    pub unfetched: Vec<ResultKind>,
+}
+
+/// The results of a task that expire together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ResultKind {
+    /// All its outputs.
+    Outputs,
+    /// Its last checkpoint.
+    Checkpoint,
+    /// The files that its runs left behind.
+    LeftBehind,
+}
+
+impl ResultKind {
+    /// All kinds.
+    pub const ALL: [Self; 3] = [Self::Outputs, Self::Checkpoint, Self::LeftBehind];
+
+    /// Its name in a sentence.
+    pub fn in_words(self) -> &'static str {
+        match self {
+            Self::Outputs => "outputs",
+            Self::Checkpoint => "checkpoint",
+            Self::LeftBehind => "files left behind",
+        }
+    }
+}
+
+/// The expiry of one kind of a task's results.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ResultPartView {
+    /// Which results.
+    pub kind: ResultKind,
+    /// Whether the task's owner has downloaded all of them.
+    pub fetched: bool,
+    /// When they are deleted; RFC 3339 UTC. Null before the task's end, and while they wait for their download.
+    pub expires_at: Option<String>,
 }
 
 /// Where a task's results are, and how long they stay. Only regions that respond are listed and counted.
@@ -158,10 +201,13 @@ pub struct ResultsView {
     pub copied_bytes: u64,
     /// Whether a provider's signed terms count the copies of checkpoints as egress.
     pub copies_charged: bool,
-    /// Whether its outputs were downloaded from this node, or taken as an input or a dataset.
+    /// Whether its owner has downloaded its outputs, or they became a dataset. Without outputs, its checkpoint counts.
     pub fetched: bool,
-    /// When its files are deleted; RFC 3339 UTC. Null before its end.
+    /// When the last of its files is deleted; RFC 3339 UTC. Null before its end, and while some wait for their download.
     pub expires_at: Option<String>,
+    /// The results that it still has. Each kind expires on its own.
+    #[serde(default)]
+    pub parts: Vec<ResultPartView>,
 }
 
 /// The effect of deleting a task's results.

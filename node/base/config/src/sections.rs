@@ -58,11 +58,12 @@ section! {
         /// `free_bytes_min`, the node deletes this file to make space for essential writes, and recreates it later.
         pub ballast_bytes: u64 = 64 << 20,
         /// Seconds that a finished task and its history are kept, 3600 to 315360000; at least `http.idempotency_ttl_s`.
-        /// Its files are deleted earlier, after `artifacts.result_ttl_s`.
+        /// They count from the last download of its results, and it stays while its owner has not downloaded them.
         pub task_ttl_s: u64 = 7_776_000,
         /// Maximum number of finished tasks kept, 1000 to 10000000. Above it, the earliest submitted are deleted early.
         /// Their idempotency keys are still kept for `http.idempotency_ttl_s`. The same limit applies separately to the
-        /// tasks that this node keeps as a custodian for other regions.
+        /// tasks that this node keeps as a custodian for other regions. Own tasks whose results wait for their owner's
+        /// download stay, and do not count.
         pub ended_tasks_max: usize = 200_000,
         /// Whether records are synced to disk before they are acknowledged. Use `false` only for benchmarks: a power
         /// failure then loses acknowledged work.
@@ -170,9 +171,13 @@ section! {
         pub total_bytes_max: u64 = 1 << 50,
         /// Seconds that an uploaded artifact is kept if no task refers to it, 60 to 31536000.
         pub unused_ttl_s: u64 = 86_400,
-        /// Seconds that inputs, outputs and logs are kept after a task ends, 60 to 31536000. A provider also keeps a
-        /// run this long, and at least 7 days, after its origin last responded.
-        pub result_ttl_s: u64 = 7 * 86_400,
+        /// Seconds that a task's outputs, last checkpoint and files left behind are kept after its owner has downloaded
+        /// them, 60 to 31536000. Its inputs and logs go with the last of these, and at least this long after its end.
+        pub fetched_ttl_s: u64 = 7 * 86_400,
+        /// If not 0, all files of a task are deleted this many seconds after its end, even if nobody has downloaded
+        /// them; 60 to 31536000. It then replaces `fetched_ttl_s`. A provider keeps a run this long, and at least 7
+        /// days, after its origin last responded; with 0, for a year.
+        pub result_ttl_s: u64 = 0,
     }
 }
 

@@ -193,9 +193,14 @@ impl Check {
         self.range("adapters.local.processes_max", adapters.local.processes_max, 1..=1_000_000);
         self.range("adapters.local.uid_count", adapters.local.uid_count, 1..=1_000_000);
         self.range("adapters.local.cancel_grace_ms", adapters.local.cancel_grace_ms, 0..=600_000);
-        self.range("adapters.local.log_bytes_max", adapters.local.log_bytes_max, 65_536..=1 << 40);
+        if adapters.local.log_bytes_max != 0 {
+            self.range("adapters.local.log_bytes_max", adapters.local.log_bytes_max, 65_536..=1 << 40);
+        }
         self.range("artifacts.unused_ttl_s", artifacts.unused_ttl_s, 60..=31_536_000);
-        self.range("artifacts.result_ttl_s", artifacts.result_ttl_s, 60..=31_536_000);
+        self.range("artifacts.fetched_ttl_s", artifacts.fetched_ttl_s, 60..=31_536_000);
+        if artifacts.result_ttl_s != 0 {
+            self.range("artifacts.result_ttl_s", artifacts.result_ttl_s, 60..=31_536_000);
+        }
     }
 
     fn together(&mut self, config: &Config) {

@@ -133,8 +133,13 @@ pub fn request(operation: &str) -> Option<Value> {
         "workspaces_extend" => json!({ "by_s": 14_400 }),
         "workspaces_start" => json!({ "without_chips": true }),
         "pools_set_exec" => json!({ "allowed": true }),
+        "artifacts_received" => json!({ "digests": [DIGEST] }),
         "secrets_set" => json!({ "value": "hf_example" }),
         "datasets_put" => json!({ "digest": DIGEST, "size_bytes": 1_048_576, "residency": ["CN"] }),
+        "datasets_quote_upload" => json!({ "size_bytes": 1_048_576, "residency": ["CN"] }),
+        "datasets_confirm_copies" => {
+            json!({ "up_to": [{ "currency": "CNY", "total_micro": 0, "day_micro": 240_000 }] })
+        }
         "datasets_set_cache" => json!({ "size_bytes": 2_199_023_255_552_u64 }),
         "quotas_change_project" | "quotas_change_partner" => json!({ "chip_milli": 16_000, "weight": 2 }),
         "bookings_create" => json!({

@@ -68,7 +68,7 @@ pub(crate) async fn authorize(
             }
         }
         // The handler checks that the artifact belongs to the task.
-        (Some(Need::Region(Permission::Catalog)), ["artifacts", _]) => {}
+        (Some(Need::Region(Permission::Catalog)), ["artifacts", _] | ["artifacts:received"]) => {}
         _ => return denied(format!("a ticket is valid only for task {} and its files", ticket.task)),
     }
     authority(state)?.confirm(ticket).await

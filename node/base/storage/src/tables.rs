@@ -357,8 +357,10 @@ tables! {
     TASK_COPIES = 0xb9;
     /// The Git commit of each task, and the numbers of its `metrics.json`.
     TASK_NOTES = 0xbe;
-    /// When each artifact was last downloaded.
+    /// Up to release 0.5.0, when anybody last downloaded each artifact.
     ARTIFACT_DOWNLOADS = 0xba;
+    /// When each user last received the whole of an artifact.
+    ARTIFACT_RECEIPTS = 0xb5;
     /// Arrays, and tasks that wait for other tasks.
     DEFERRED_TASKS = b'+';
     /// The kind and the quote with which each of those was admitted.

@@ -500,8 +500,8 @@ impl Client {
         last: Option<u64>,
     ) -> Result<BoxStream<'static, Result<bytes::Bytes, CliError>>, CliError> {
         let last = last.map(|last| last.to_string()).unwrap_or_default();
-        let headers =
-            Vec::from_iter((offset > 0 || !last.is_empty()).then(|| ("range", format!("bytes={offset}-{last}"))));
+        let mut headers = vec![("prefer", node_api::artifacts::EXPLICIT_RECEIPT.to_owned())];
+        headers.extend((offset > 0 || !last.is_empty()).then(|| ("range", format!("bytes={offset}-{last}"))));
         let request =
             self.request(Method::GET, &format!("/v1/artifacts/{digest}"), &Extra { headers, ..Extra::default() });
         let response = self.send(request).await?;

@@ -16,6 +16,8 @@ const STORED: &[Column] = &[
     column("PROJECT", "project", Kind::Text),
     column("STATE", "state", Kind::Text),
     column("STORED", "stored_bytes", Kind::Bytes),
+    column("UNFETCHED", "unfetched", Kind::Text),
+    column("EXPIRES", "expires_at", Kind::Text),
 ];
 
 const COPIES: &[Column] = &[
@@ -45,7 +47,7 @@ pub enum ResultCommand {
         #[arg(long, value_name = "N")]
         limit: Option<u32>,
     },
-    /// Deletes the outputs, logs and checkpoints of ended tasks or arrays. Their history and receipts stay.
+    /// Deletes the outputs, logs and checkpoints of ended tasks or arrays. Their history, metrics and receipts stay.
     #[command(
         after_help = "Examples:\n  causeway result delete ID --dry-run\n  causeway result delete sweep --inputs --yes"
     )]
@@ -82,8 +84,8 @@ pub struct DeleteArgs {
     /// Instead, give up the results that wait for space, so that the task ends with the others.
     #[arg(long, conflicts_with = "inputs")]
     waiting: bool,
-    /// Remove the chunks from the storage engines of all regions at once. Otherwise an engine keeps them for some days,
-    /// for backups. The quota is freed at once either way.
+    /// Also erase the metrics, and remove the chunks from the storage engines of all regions at once. Otherwise an engine
+    /// keeps them for some days, for backups. The quota is freed at once either way.
     #[arg(long, conflicts_with = "waiting")]
     purge: bool,
     /// Show what would be freed; nothing is deleted.
@@ -108,12 +110,12 @@ pub async fn run(command: ResultCommand, context: &Context) -> Result<Exit, CliE
         }
         ResultCommand::Show { task } => {
             let path = format!("/v1/tasks/{}/results", encode(&task));
-            output.one(&client.get(&path, Vec::new()).await?, COPIES, "task")?;
+            show(output, &client.get_as(&path, Vec::new()).await?)?;
         }
         ResultCommand::Keep { task, duration } => {
             let path = format!("/v1/tasks/{}/results/keep", encode(&task));
             let extra = Extra { query: vec![("for", duration)], ..Extra::default() };
-            output.one(&client.call_as::<ResultsView>(Method::POST, &path, extra).await?.json, COPIES, "task")?;
+            show(output, &client.call_as(Method::POST, &path, extra).await?)?;
         }
         ResultCommand::Verify => {
             client.call(Method::POST, "/v1/storage/verify", Extra::default()).await?;
@@ -144,6 +146,16 @@ pub async fn run(command: ResultCommand, context: &Context) -> Result<Exit, CliE
         }
     }
     Ok(Exit::Ok)
+}
+
+fn show(output: &Output, results: &Reply<ResultsView>) -> Result<(), CliError> {
+    output.one(&results.json, COPIES, "task")?;
+    for part in &results.parts {
+        let fetched = if part.fetched { "downloaded" } else { "not downloaded" };
+        let until = part.expires_at.as_ref().map(|at| format!(" until {at}")).unwrap_or_default();
+        output.say(format!("{}: {fetched}, kept{until}", part.kind.in_words()));
+    }
+    Ok(())
 }
 
 impl DeleteArgs {

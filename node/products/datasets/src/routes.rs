@@ -1,6 +1,9 @@
 //! `/v1/datasets`, for the project that `X-Project` names, and `/v1/dataset-cache`, for the operator.
 
+mod copies;
+
 use crate::catalogue::{Entry, reference};
+use crate::quote::accepted;
 use crate::rows::{Content, VERSIONS, Version};
 use crate::transfer::manifest_of;
 use crate::{Datasets, failed, random_id};
@@ -9,7 +12,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use cpi::ids::{ContentDigest, MemberId};
 use cpi::task::job::DatasetRef;
-use node_api::access::Permission;
+use node_api::access::{Owner, Permission};
 use node_api::datasets::{DatasetCacheSettings, DatasetCacheView, DatasetView, NewDataset};
 use node_api::page::{Page, PageRequest};
 use node_api::places::{Declassification, Restrictions};
@@ -47,6 +50,9 @@ pub fn router() -> OpenApiRouter<AppState> {
         fetch => AnyProject(Outputs),
         copy => AnyProject(Submit),
         estimate => AnyProject(View),
+        copies::quote_upload => AnyProject(Submit),
+        copies::quote_copies => AnyProject(View),
+        copies::confirm_copies => AnyProject(Submit),
         delete_copy => AnyProject(Cancel),
         restrictions => AnyProject(View),
         declassify => AnyProject(View),
@@ -109,6 +115,52 @@ impl Datasets {
             }
         }
         Ok(())
+    }
+
+    /// The next version as `new` describes it. It has content only if that is a task's outputs.
+    async fn next_version(
+        &self,
+        owner: &Owner<'_>,
+        dataset: &DatasetRef,
+        new: &NewDataset,
+    ) -> Result<Version, ApiError> {
+        if dataset.version.is_some() {
+            return Err(ApiError::parameter(
+                "dataset",
+                "give only the name: a version never changes, and the next is added",
+            ));
+        }
+
+        let mut version = Version::new(random_id(), None, owner.user);
+        let latest = self.find(owner.project, dataset).await?.map_or_else(|| version.clone(), |(_, latest)| latest);
+        version.files = new.files;
+        version.copies = latest.inherited_copies();
+        version.residency = new.residency.clone().unwrap_or(latest.residency);
+        version.classifications = new.classifications.clone().unwrap_or(latest.classifications);
+
+        if let Some((field, expected)) = version.restrictions().problem() {
+            return Err(wrong(field, expected));
+        }
+        if new.copies.is_some_and(|copies| !(1..=COPIES_MAX).contains(&copies) || new.site_folder.is_some()) {
+            return Err(wrong("copies", format!("expected 1 to {COPIES_MAX}, and none for a folder of the site")));
+        }
+        if new
+            .up_to
+            .as_ref()
+            .is_some_and(|costs| costs.len() > LIST_MAX || costs.iter().any(|it| it.currency.len() > 8))
+        {
+            return Err(wrong("up_to", "expected the `costs` of a quote"));
+        }
+
+        if let Some(from) = &new.from {
+            version = self.of_result(owner.project, from, version).await?;
+        }
+        version.copies = new.copies.unwrap_or(version.copies);
+
+        let hint =
+            "The region that takes the upload must meet the restrictions: change them, or upload in another region.";
+        self.check_admits(&dataset.name, &version, self.me).map_err(|error| error.hint(hint))?;
+        Ok(version)
     }
 
     /// The version that consists of a task's outputs. The restrictions of `stated` add to the task's.
@@ -227,7 +279,7 @@ struct PutQuery {
 }
 
 /// Adds the next version of a dataset, from an uploaded folder, a task's outputs or a folder of the site. If it equals
-/// the latest version, that is returned instead.
+/// the latest version, that is returned instead. Its second copy is made in the background, and never fails the request.
 #[utoipa::path(put, path = "/v1/datasets/{dataset}", tag = "datasets", request_body = NewDataset,
     params(("dataset" = String, Path, description = "The dataset's name, such as `corpus`"), PutQuery),
     responses(
@@ -245,34 +297,9 @@ async fn put(
 ) -> Result<Response, ApiError> {
     let (owner, dataset) = (creator.owner(&state, Permission::Submit)?, parse(&name)?);
     let (project, datasets) = (owner.project, datasets?.0);
-    if dataset.version.is_some() {
-        return Err(ApiError::parameter(
-            "dataset",
-            "give only the name: a version never changes, and the next is added",
-        ));
-    }
-    let latest = datasets.find(project, &dataset).await?.map(|(_, latest)| latest);
-    let latest = latest.unwrap_or_else(|| Version::new(random_id(), None, owner.user));
-    let mut version = Version::new(random_id(), None, owner.user);
-    version.files = new.files;
+    let mut version = datasets.next_version(&owner, &dataset, &new).await?;
+
     let (states_residency, states_classifications) = (new.residency.is_some(), new.classifications.is_some());
-    version.residency = new.residency.unwrap_or(latest.residency);
-    version.classifications = new.classifications.unwrap_or(latest.classifications);
-    version.copies = latest.copies;
-    if let Some((field, expected)) = version.restrictions().problem() {
-        return Err(wrong(field, expected));
-    }
-    if new.copies.is_some_and(|copies| !(1..=COPIES_MAX).contains(&copies) || new.site_folder.is_some()) {
-        return Err(wrong("copies", format!("expected 1 to {COPIES_MAX}, and none for a folder of the site")));
-    }
-
-    if let Some(from) = &new.from {
-        version = datasets.of_result(project, from, version).await?;
-    }
-    version.copies = new.copies.unwrap_or(version.copies);
-
-    let hint = "The region that takes the upload must meet the restrictions: change them, or upload in another region.";
-    datasets.check_admits(&dataset.name, &version, datasets.me).map_err(|error| error.hint(hint))?;
     match (new.site_folder, new.digest, new.size_bytes) {
         (None, None, None) if new.from.is_some() && new.pools.is_empty() => {}
         _ if new.from.is_some() => return Err(wrong("from", "cannot be combined with other content or `pools`")),
@@ -308,8 +335,35 @@ async fn put(
     if query.dry_run {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
+
+    // A stated number of copies is an order, which needs no quote.
+    let mut obstacle = None;
+    if new.copies.is_some() {
+        version.up_to = new.up_to.clone();
+    } else {
+        let quote = datasets.quote_next(&owner, &dataset, version.clone()).await;
+        version.up_to = accepted(&quote, new.up_to.clone());
+        obstacle = quote.one_copy;
+    }
+
+    let source = version.task.zip(new.from.as_deref());
     let (entry, is_new) = datasets.add(project, &dataset, version).await?;
-    Ok((if is_new { StatusCode::CREATED } else { StatusCode::OK }, Json(datasets.view(&entry)?)).into_response())
+    if let Some((task, from)) = source {
+        let output = from.split_once('/').map_or("", |(_, output)| output);
+        if let Err(error) = datasets.tasks()?.note_promoted(task, output).await {
+            tracing::warn!(task_id = %task, %error, "failed to record that outputs became a dataset");
+        }
+    }
+    if let Some(copies) = new.copies.filter(|_| !is_new) {
+        datasets.set_copies(&entry, copies, new.up_to).await?;
+    }
+
+    // The repair loop may not have seen the version yet.
+    let mut view = datasets.view(&entry)?;
+    if is_new && view.one_copy.is_some() && obstacle.is_some() {
+        view.one_copy = obstacle;
+    }
+    Ok((if is_new { StatusCode::CREATED } else { StatusCode::OK }, Json(view)).into_response())
 }
 
 /// Returns what binds a version, and all that is made from it.

@@ -31,16 +31,21 @@ impl ArtifactStore {
         self.pins().get(&PinOwner::Task(task)).is_some_and(|pin| pin.is_deleted)
     }
 
-    /// Whether this result of `task` was deleted, or given up while it waited for space.
+    /// Whether this result of `task` was deleted, has expired, or was given up while it waited for space.
     pub fn is_discarded(&self, task: TaskId, digest: &ContentDigest) -> bool {
         self.pins().get(&PinOwner::Task(task)).is_some_and(|pin| pin.is_deleted || pin.abandoned.contains(digest))
     }
 
     /// Pins one artifact for `task`, and lets `readers` fetch only that: anyone can take a lease under another task's id.
-    /// Blocking.
+    /// The first reader that is ever named is the task's origin. Blocking.
     pub fn keep_for(&self, readers: &[MemberId], task: TaskId, digest: ContentDigest) -> io::Result<()> {
         self.pin(PinOwner::Task(task), [digest], [])?;
-        self.change_pin(task, |pin| pin.grants.extend(readers.iter().map(|reader| (*reader, digest))))
+        self.change_pin(task, |pin| {
+            if pin.grants.is_empty() {
+                pin.origin = readers.first().copied();
+            }
+            pin.grants.extend(readers.iter().map(|reader| (*reader, digest)));
+        })
     }
 
     /// Like [`Self::keep_for`], for second copies, which are evicted if their space is needed. Blocking.
@@ -53,11 +58,6 @@ impl ArtifactStore {
                 }
             }
         })
-    }
-
-    /// Restarts the retention of what this node keeps of `task` for `member`. Blocking.
-    pub fn renew_for(&self, member: MemberId, task: TaskId) -> io::Result<()> {
-        if self.keeps_for(member, task) { self.change_pin(task, |pin| pin.made_ms = now_ms()) } else { Ok(()) }
     }
 
     /// Whether this file of `task` is stored, and kept for `member`.
@@ -141,6 +141,7 @@ impl ArtifactStore {
         self.change_pin(task, |pin| {
             pin.digests.retain(|digest| kept.contains(digest));
             pin.expendable.clear();
+            pin.last_resort.clear();
             pin.grants.clear();
             pin.is_deleted = is_final;
         })?;

@@ -7,6 +7,8 @@ use crate::store::{ArtifactStore, Inner};
 use adapter_files::space::Occupant;
 use consensus_base::shared::{Shared, WeakShared};
 use cpi::ids::ContentDigest;
+use cpi::units::ByteSize;
+use node_storage::gate::{self, Action};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +21,8 @@ const TRANSFER_IDLE_MIN: Duration = Duration::from_secs(600);
 enum Class {
     /// Unpinned copies, which only save a later transfer.
     Cached,
+    /// Results that their owners have received, and do not keep.
+    Fetched,
     /// Interrupted transfers, and artifacts that all their owners have marked.
     Expendable,
 }
@@ -37,8 +41,8 @@ impl std::fmt::Debug for Evictor {
 
 impl Evictor {
     /// The ledger uses the evictors for as long as the caller keeps them.
-    pub fn register(store: &ArtifactStore) -> [Arc<Self>; 2] {
-        [Class::Cached, Class::Expendable].map(|class| {
+    pub fn register(store: &ArtifactStore) -> [Arc<Self>; 3] {
+        [Class::Cached, Class::Fetched, Class::Expendable].map(|class| {
             let evictor = Arc::new(Self { store: Shared::downgrade(&store.inner), class });
             store.inner.ledger.register(Arc::<Self>::downgrade(&evictor));
             evictor
@@ -60,7 +64,7 @@ impl Evictor {
     }
 
     fn journals(&self, store: &ArtifactStore) -> Vec<Arc<Journal>> {
-        if self.class == Class::Cached || store.objects().active_engine().is_some() {
+        if self.class != Class::Expendable || store.objects().active_engine().is_some() {
             return Vec::new();
         }
         store.idle_journals(node_api::time::system_time() - TRANSFER_IDLE_MIN)
@@ -106,9 +110,48 @@ impl Occupant for Evictor {
 }
 
 impl ArtifactStore {
-    /// Evicts cached copies, and then expendable artifacts if they suffice.
+    /// Evicts caches and fetched results until the store has its reserve, which is about a tenth of the space that it
+    /// can use. Returns what is left if it still lacks that. Blocking.
+    pub fn restore_reserve(&self) -> Option<ByteSize> {
+        let bytes_max = self.total_bytes_max();
+        let left = || bytes_max.saturating_sub(self.totals().1);
+        let lacking = || (bytes_max / 10).saturating_sub(left());
+        if lacking() > 0 {
+            self.evict(&self.evictable(Class::Cached), &lacking);
+            self.evict(&self.evictable(Class::Fetched), &lacking);
+        }
+
+        // Second copies stay until a write needs their space.
+        let spare_bytes = || self.evictable(Class::Expendable).iter().filter_map(|it| self.size(it)).sum::<u64>();
+        if lacking() > 0 && lacking() > spare_bytes() {
+            return Some(ByteSize(left()));
+        }
+        self.restore_disk_reserve()
+    }
+
+    /// The reserve follows the size of the store, so a disk that others have filled is not blamed on it.
+    fn restore_disk_reserve(&self) -> Option<ByteSize> {
+        let ledger = &self.inner.ledger;
+        let (_, disk_bytes) = ledger.sizes().ok()?;
+        let reserve = self.disk_bytes(self.totals().1 / 9).min(disk_bytes / 20);
+        let left = || ledger.free_bytes().unwrap_or(u64::MAX).saturating_sub(ledger.floor());
+        let lacking = || reserve.saturating_sub(left());
+        if lacking() == 0 {
+            return None;
+        }
+
+        let evictor = |class| Evictor { store: Shared::downgrade(&self.inner), class };
+        ledger.make_headroom(reserve);
+        if lacking() > 0 {
+            evictor(Class::Fetched).reclaim(lacking());
+        }
+        (lacking() > evictor(Class::Expendable).reclaimable_bytes()).then(|| ByteSize(left()))
+    }
+
+    /// Evicts cached copies and fetched results, and then expendable artifacts if they suffice.
     pub(crate) fn evict_for_limit(&self, lacking: &dyn Fn() -> u64) {
         self.evict(&self.evictable(Class::Cached), lacking);
+        self.evict(&self.evictable(Class::Fetched), lacking);
         if lacking() == 0 {
             return;
         }
@@ -123,7 +166,13 @@ impl ArtifactStore {
         let pins = self.pins();
         match class {
             Class::Cached => pins.cached.difference(&pins.claimed).copied().collect(),
-            Class::Expendable => pins.expendable().into_iter().collect(),
+            Class::Fetched if gate::allows(Action::DeleteChunks) => pins.spare_fetched().into_iter().collect(),
+            Class::Fetched => Vec::new(),
+            Class::Expendable => {
+                let mut digests = Vec::from_iter(pins.expendable());
+                digests.sort_by_cached_key(|digest| pins.is_last_resort(digest));
+                digests
+            }
         }
     }
 
@@ -137,14 +186,19 @@ impl ArtifactStore {
 
     fn evict_one(&self, digest: &ContentDigest) -> io::Result<()> {
         let mut pins = self.pins();
-        let owners: Vec<_> = pins.pinning(digest).filter(|owner| pins.is_expendable(*owner, digest)).collect();
-        // It may have been stored again since it was listed.
-        if !pins.cached.remove(digest) && owners.is_empty() {
+        let owners: Vec<_> = pins.pinning(digest).collect();
+        // It may have been stored or pinned again since it was listed.
+        if !pins.cached.remove(digest) && (owners.is_empty() || !pins.is_spare(digest)) {
             return Ok(());
         }
 
         for owner in owners {
-            self.unpin_one(&mut pins, owner, digest)?;
+            if pins.is_fetched(owner, digest) {
+                tracing::info!(task_id = %owner.task(), %digest, "deleted a fetched result to make room");
+                self.expire_locked(&mut pins, owner.task(), &[*digest])?;
+            } else if pins.is_expendable(owner, digest) {
+                self.unpin_one(&mut pins, owner, digest)?;
+            }
         }
         self.remove_unused(pins, digest).map(drop)
     }

@@ -53,7 +53,13 @@ pub(super) struct Pin {
     /// Those of `digests` that are given up if their space is needed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expendable: BTreeSet<ContentDigest>,
-    /// Results that a user gave up while they waited for space. They are not fetched.
+    /// Those of `expendable` that are given up only if all others do not suffice.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub last_resort: BTreeSet<ContentDigest>,
+    /// The origin for which a provider keeps what `grants` names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<MemberId>,
+    /// Results that have expired, or that a user gave up while they waited for space. They are not fetched.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub abandoned: BTreeSet<ContentDigest>,
     /// Whether a user deleted the task's results. Nothing is added to the pin afterwards.
@@ -148,6 +154,8 @@ pub struct Pins {
     pub(super) cached: BTreeSet<ContentDigest>,
     /// Stored artifacts that a writer has reused and not pinned yet. Only the collector removes them.
     pub(super) claimed: BTreeSet<ContentDigest>,
+    /// The results of each task that its owner has received and does not keep.
+    pub(super) fetched: BTreeMap<TaskId, BTreeSet<ContentDigest>>,
 }
 
 impl Pins {
@@ -197,11 +205,41 @@ impl Pins {
         self.get(&owner).is_some_and(|pin| pin.expendable.contains(digest))
     }
 
+    /// Whether any owner wants `digest` to be evicted last.
+    pub(super) fn is_last_resort(&self, digest: &ContentDigest) -> bool {
+        self.pinning(digest).any(|owner| self.get(&owner).is_some_and(|pin| pin.last_resort.contains(digest)))
+    }
+
     /// The artifacts that are expendable for all of their owners.
     pub(super) fn expendable(&self) -> BTreeSet<ContentDigest> {
         let marked =
             self.with_expendable.iter().filter_map(|owner| self.get(owner)).flat_map(|pin| pin.expendable.clone());
         marked.filter(|digest| self.pinning(digest).all(|owner| self.is_expendable(owner, digest))).collect()
+    }
+
+    /// Whether the owner of a task has received `digest`, and does not keep it.
+    pub(super) fn is_fetched(&self, owner: PinOwner, digest: &ContentDigest) -> bool {
+        matches!(owner, PinOwner::Task(task) if self.fetched.get(&task).is_some_and(|all| all.contains(digest)))
+    }
+
+    /// The fetched results that no pin needs.
+    pub(super) fn spare_fetched(&self) -> BTreeSet<ContentDigest> {
+        let mut fetched: BTreeSet<ContentDigest> = self.fetched.values().flatten().copied().collect();
+        fetched.retain(|digest| self.is_pinned(digest) && self.is_spare(digest));
+        fetched
+    }
+
+    /// Whether every pin of `digest` gives it up if its space is needed.
+    pub(super) fn is_spare(&self, digest: &ContentDigest) -> bool {
+        self.pinning(digest).all(|owner| self.is_fetched(owner, digest) || self.is_expendable(owner, digest))
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = (PinOwner, Cow<'_, Pin>)> {
+        self.pins.iter().map(|(owner, entry)| (*owner, entry.pin(*owner)))
+    }
+
+    pub(super) fn tasks_within(&self, first: TaskId, last: TaskId) -> Vec<TaskId> {
+        self.pins.range(PinOwner::Task(first)..=PinOwner::Task(last)).map(|(owner, _)| owner.task()).collect()
     }
 
     /// The tasks that have `digest` as a verified input or result. A task may appear more than once.

@@ -61,6 +61,7 @@ impl ArtifactStore {
             && pin.digests.remove(digest)
         {
             pin.expendable.remove(digest);
+            pin.last_resort.remove(digest);
             pin.grants.retain(|(_, granted)| granted != digest);
             self.write_pin(owner, &pin)?;
             pins.insert(owner, pin);
@@ -79,6 +80,7 @@ impl ArtifactStore {
         let archive = self.catalog().take_archive(digest);
         self.altered().remove(digest);
 
+        self.project_bytes().forget(digest);
         subtract(&self.inner.count, 1);
         subtract(&self.inner.bytes, size_bytes);
         pins.cached.remove(digest);
@@ -115,6 +117,19 @@ impl ArtifactStore {
         if let Some(mut pin) = pins.get(&owner).filter(|pin| pin.digests.contains(digest)).map(Cow::into_owned)
             && pin.expendable.insert(*digest)
         {
+            self.write_pin(owner, &pin)?;
+            pins.insert(owner, pin);
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::mark_expendable`], but all other expendable artifacts go first. Blocking.
+    pub fn mark_last_resort(&self, owner: PinOwner, digest: &ContentDigest) -> io::Result<()> {
+        let mut pins = self.pins();
+        if let Some(mut pin) = pins.get(&owner).filter(|pin| pin.digests.contains(digest)).map(Cow::into_owned)
+            && pin.last_resort.insert(*digest)
+        {
+            pin.expendable.insert(*digest);
             self.write_pin(owner, &pin)?;
             pins.insert(owner, pin);
         }

@@ -21,6 +21,7 @@ const UNCLAIMED_FACTOR: u64 = crate::objects::THREADS as u64;
 pub(super) struct Refusal {
     at: Instant,
     cause: String,
+    size_bytes: u64,
 }
 
 /// By the task, if the writer names it, and the artifact.
@@ -160,14 +161,18 @@ impl ArtifactStore {
         let unwritten = self.disk_bytes(bytes).saturating_sub(written);
         let checked = self.check_limit(bytes).and_then(|()| self.check_space_for(unwritten));
         self.note_refusal(task, digest, checked.as_ref().err());
+        if let Some(refusal) = self.inner.refusals.lock().get_mut(&(task, digest)) {
+            refusal.size_bytes = bytes;
+        }
         checked
     }
 
     /// Records that a result waits for space because of `error`, or no longer waits.
     pub(super) fn note_refusal(&self, task: Option<TaskId>, digest: ContentDigest, error: Option<&PutError>) {
         let mut refusals = self.inner.refusals.lock();
+        let refusal = |error: &PutError| Refusal { at: Instant::now(), cause: error.to_string(), size_bytes: 0 };
         match error {
-            Some(error) => refusals.insert((task, digest), Refusal { at: Instant::now(), cause: error.to_string() }),
+            Some(error) => refusals.insert((task, digest), refusal(error)),
             None => refusals.remove(&(task, digest)),
         };
     }
@@ -176,6 +181,13 @@ impl ArtifactStore {
     pub fn waiting_results(&self, task: TaskId) -> Vec<ContentDigest> {
         let all = (Some(task), ContentDigest([0; 32]))..=(Some(task), ContentDigest([u8::MAX; 32]));
         self.inner.refusals.lock().range(all).map(|((_, digest), _)| *digest).collect()
+    }
+
+    /// The size of each result that waits for space, with its task if the writer has named it.
+    pub fn waiting_bytes(&self) -> Vec<(Option<TaskId>, u64)> {
+        let refusals = self.inner.refusals.lock();
+        let current = refusals.iter().filter(|(_, refusal)| refusal.at.elapsed() < REFUSAL_KEPT);
+        current.map(|((task, _), refusal)| (*task, refusal.size_bytes)).filter(|(_, bytes)| *bytes > 0).collect()
     }
 
     /// The store's size and, if it takes no new work or results wait for space, the cause. Blocking.

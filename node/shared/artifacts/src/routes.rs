@@ -3,6 +3,7 @@
 mod chunks;
 
 use crate::Artifacts;
+use crate::downloads::Receipt;
 use crate::intake::StreamName;
 use crate::names::{DOWNLOAD_WAIT, REQUEST_WAIT, prove_sha256};
 use crate::projects::{ProjectArtifacts, may_read};
@@ -16,10 +17,10 @@ use axum::response::{IntoResponse, Response};
 use cpi::ids::ContentDigest;
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_api::access::Permission;
-use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts, StoredView};
+use node_api::artifacts::{DIGESTS_MAX, DigestList, EXPLICIT_RECEIPT, MissingArtifacts, StoredView};
 use node_api::problem::{ApiError, Code};
 use node_http::caller::{Caller, Creator};
-use node_http::extract::{Json, Path, Query};
+use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use node_http::task_lookup::TaskLookup;
 use std::sync::Arc;
@@ -159,6 +160,46 @@ pub async fn missing(
     Ok(Json(MissingArtifacts { missing, takes_list_names: true }))
 }
 
+/// Reports that the caller has saved the whole of these artifacts. A task's results expire only after its owner has
+/// received them. Digests that the caller may not read are ignored.
+#[utoipa::path(post, path = "/v1/artifacts:received", tag = "artifacts", request_body = DigestList,
+    responses((status = 204, description = "Recorded")))]
+pub async fn received(
+    State(state): State<AppState>,
+    caller: Caller,
+    Service(artifacts): Service<ProjectArtifacts>,
+    Json(DigestList { digests }): Json<DigestList>,
+) -> Result<StatusCode, ApiError> {
+    if digests.len() > DIGESTS_MAX {
+        return Err(ApiError::parameter("digests", format!("expected at most {DIGESTS_MAX}")));
+    }
+
+    let mut readable = Vec::new();
+    for digest in &digests {
+        let digest = digest_of(digest)?;
+        if may_read(&state, &caller, &digest).await? {
+            readable.push(digest);
+        }
+    }
+    note_receipt(artifacts, caller, readable).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn note_receipt(
+    artifacts: ProjectArtifacts,
+    caller: Caller,
+    digests: Vec<ContentDigest>,
+) -> Result<(), ApiError> {
+    let ticket_task = caller.ticket().map(|ticket| ticket.task);
+    let receipt = Receipt { user: caller.user(), ticket_task, at_ms: node_api::time::now_ms() };
+    artifacts.store.note_received(&artifacts.records, &digests, receipt).await.map_err(crate::projects::failed)
+}
+
+fn prefers_explicit_receipt(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all("prefer").iter().filter_map(|value| value.to_str().ok());
+    lists.flat_map(|list| list.split(',')).any(|name| name.trim() == EXPLICIT_RECEIPT)
+}
+
 /// Checks whether an artifact is stored and returns its size.
 #[utoipa::path(head, path = "/v1/artifacts/{digest}", tag = "artifacts",
     params(("digest" = String, Path, description = "`sha256:` and 64 hexadecimal digits")),
@@ -178,7 +219,8 @@ pub async fn head(
     Ok(response)
 }
 
-/// Downloads an artifact. Use `Range: bytes=N-` to resume, and `bytes=N-M` for a part.
+/// Downloads an artifact. Use `Range: bytes=N-` to resume, and `bytes=N-M` for a part. It counts as received once one
+/// response has carried all of it. Otherwise, and with `Prefer: explicit-receipt`, call `/v1/artifacts:received`.
 #[utoipa::path(get, path = "/v1/artifacts/{digest}", tag = "artifacts",
     params(("digest" = String, Path, description = "`sha256:` and 64 hexadecimal digits"),
         ("Range" = Option<String>, Header, description = "`bytes=N-`: start at byte N; `bytes=N-M`: and end with byte M")),
@@ -204,9 +246,9 @@ pub async fn get(
     let size = content.size_bytes();
     let (from, end) = range_of(&headers, size)?;
     content.skip_to(from);
-    let mut records = state.extension::<ProjectArtifacts>().filter(|_| end == size).map(|it| it.records.clone());
+    let is_receipt = from == 0 && end == size && !prefers_explicit_receipt(&headers);
+    let mut receiver = state.extension::<ProjectArtifacts>().filter(|_| is_receipt).map(|it| (it.clone(), caller));
     let store = state.extension::<ProjectArtifacts>().map(|it| it.store.clone());
-    let first_names: Vec<_> = store.iter().flat_map(|store| store.catalog().first_names(&digest)).collect();
     let note_failure = move |error: &std::io::Error| store.iter().for_each(|store| store.note_failure(&digest, error));
 
     // Only a failure before the headers can be described. A client whose body breaks resumes, and then gets this one.
@@ -224,8 +266,9 @@ pub async fn get(
             *left -= piece.len() as u64;
             piece
         });
-        if let Some(records) = records.take_if(|_| *left == 0) {
-            first_names.iter().chain([&digest]).for_each(|name| crate::downloads::note(&records, name));
+        // If the receipt is lost, the result is only kept longer.
+        if let Some((artifacts, caller)) = receiver.take_if(|_| *left == 0) {
+            node_telemetry::spawn::spawn_task(note_receipt(artifacts, caller, vec![digest]));
         }
         std::future::ready(is_wanted.then_some(piece))
     });
@@ -295,6 +338,7 @@ pub fn router() -> OpenApiRouter<AppState> {
     .layer(axum::extract::DefaultBodyLimit::disable())
     .merge(node_http::routes![
         missing => AnyProject(Submit),
+        received => Region(Catalog),
         crate::engine::routes::claim => Region(Adapters),
         crate::engine::routes::empty => Region(Adapters),
     ])

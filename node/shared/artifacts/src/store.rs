@@ -41,9 +41,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 /// Extension of encrypted files. Files without it are plaintext, written by a release without encryption.
-const SEALED: &str = "sealed";
+pub(super) const SEALED: &str = "sealed";
 /// Extension of the layouts of artifacts that are stored in chunks.
-const LAYOUT: &str = "chunks";
+pub(super) const LAYOUT: &str = "chunks";
 /// The free disk space that the small results of finished runs must leave. It keeps the node's records writable.
 const RESULTS_FREE_BYTES_MIN: u64 = 32 << 20;
 
@@ -87,9 +87,10 @@ pub(super) struct Inner {
     results_ms: AtomicU64,
     pub(super) project_bytes: ProjectBytes,
     pub(super) refusals: Refusals,
+    pub(super) new_receipts: crate::downloads::NewReceipts,
     /// Has the configured floor, whatever a handle's is.
     pub(super) ledger: Ledger,
-    evictors: OnceLock<[Arc<Evictor>; 2]>,
+    evictors: OnceLock<[Arc<Evictor>; 3]>,
     objects: Arc<Objects>,
     catalog: Catalog,
     pub(super) journals: Journals,
@@ -149,6 +150,7 @@ impl ArtifactStore {
             total_bytes_max: u64::MAX.into(),
             project_bytes: ProjectBytes::default(),
             refusals: Refusals::default(),
+            new_receipts: Default::default(),
             limits: Default::default(),
             progress: Default::default(),
             sent: Default::default(),
@@ -399,6 +401,7 @@ impl ArtifactStore {
             pins.cached.remove(&digest);
             pins.claimed.remove(&digest);
             pin.expendable.remove(&digest);
+            pin.last_resort.remove(&digest);
             pin.digests.insert(digest);
         }
         pin.readers.extend(readers);
@@ -430,6 +433,9 @@ impl ArtifactStore {
     pub fn unpin(&self, owner: PinOwner) -> io::Result<()> {
         let mut pins = self.pins();
         let of_run = pins.get(&owner).filter(|pin| pin.run.is_some()).map(|pin| pin.digests.clone());
+        if let PinOwner::Task(task) = owner {
+            pins.fetched.remove(&task);
+        }
         if pins.remove(&owner) {
             for digest in of_run.into_iter().flatten() {
                 // A run pins its inputs before it reuses them, which leaves their claims behind.

@@ -30,10 +30,13 @@ struct Project {
     stored: u64,
     /// Reserved by uploads in flight.
     reserved: u64,
+    /// Why it may add nothing, while space is short and it stores the most.
+    refusal: Option<Reason>,
 }
 
 impl Project {
     fn check(&self, name: &str, used: u64, more: u64) -> Result<(), Reason> {
+        self.refusal.clone().map_or(Ok(()), Err)?;
         let Some(limit) = self.limit.filter(|limit| used.saturating_add(more) > *limit) else { return Ok(()) };
         let needed = if more > 0 { format!("; the upload needs at least {}", ByteSize(more)) } else { String::new() };
         let (limit, used) = (ByteSize(limit), ByteSize(used));
@@ -75,7 +78,29 @@ impl ProjectBytes {
         self.counts().projects.get(project).map_or(0, |project| project.stored)
     }
 
-    /// Fails if a project stores more than its limit, which results can cause.
+    /// The bytes of all projects.
+    pub fn all(&self) -> Vec<(String, u64)> {
+        self.counts().projects.iter().map(|(name, project)| (name.clone(), project.stored)).collect()
+    }
+
+    /// Refuses the new work and uploads of this project, and of no other.
+    pub fn set_refused(&self, refused: Option<(&str, Reason)>) {
+        let mut counts = self.counts();
+        counts.projects.values_mut().for_each(|project| project.refusal = None);
+        if let Some((project, reason)) = refused {
+            counts.project(project).refusal = Some(reason);
+        }
+    }
+
+    /// Stops counting a deleted artifact.
+    pub(crate) fn forget(&self, digest: &ContentDigest) {
+        for project in self.counts().projects.values_mut() {
+            let (size_bytes, _) = project.artifacts.remove(digest).unwrap_or_default();
+            project.stored = project.stored.saturating_sub(size_bytes);
+        }
+    }
+
+    /// Fails if a project stores more than its limit, which results can cause, or is refused for lack of space.
     pub fn check(&self, project: &str) -> Result<(), Reason> {
         self.counts().projects.get(project).map_or(Ok(()), |found| found.check(project, found.stored, 0))
     }
@@ -163,6 +188,11 @@ impl Reservation {
         }
         let mut counts = self.all.counts();
         let project = counts.project(&self.project);
+        if let Some(refusal) = &project.refusal {
+            self.refusal = Some(refusal.clone());
+            return Err(refusal.clone());
+        }
+
         // Without a limit, a declared length is unchecked and must not be summed.
         if project.limit.is_some() {
             let others = project.reserved - self.bytes;

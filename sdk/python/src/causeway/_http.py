@@ -178,11 +178,11 @@ class Connection:
                 time.sleep(1)
 
     def download(self, digest: str) -> Iterator[bytes]:
-        """Yields an artifact, and resumes after a broken connection."""
+        """Yields an artifact, and resumes after a broken connection. The caller reports its receipt."""
         offset, outage = 0, Outage()
         while True:
             try:
-                headers = {"Range": f"bytes={offset}-"} if offset else {}
+                headers = {"Prefer": "explicit-receipt"} | ({"Range": f"bytes={offset}-"} if offset else {})
                 with self.open("GET", f"/v1/artifacts/{digest}", headers=headers) as response:
                     for chunk in response.iter_bytes():
                         offset += len(chunk)

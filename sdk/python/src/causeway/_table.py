@@ -35,7 +35,10 @@ class TaskRow(Task):
     parameters: dict[str, str]
     # The numbers of the output metrics.json.
     metrics: dict[str, float]
+    # None while results wait for their download.
     results_expire_at: datetime | None
+    # Those results: "outputs", "checkpoint" or "left_behind".
+    unfetched: list[str]
 
     @classmethod
     def parse(cls, raw: Json) -> Self:
@@ -49,6 +52,7 @@ class TaskRow(Task):
             parameters=raw["parameters"],
             metrics=raw["metrics"],
             results_expire_at=datetime.fromisoformat(raw["results_expire_at"]) if raw["results_expire_at"] else None,
+            unfetched=raw.get("unfetched", []),
         )
 
 

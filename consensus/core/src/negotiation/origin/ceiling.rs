@@ -257,11 +257,9 @@ impl Origin {
             return true;
         };
 
-        // A user's cancellation gives the results up. If a limit has stopped the run, its owner gets time to decide.
+        // A user's cancellation gives the results up. If a limit has stopped the run, they wait for its owner.
         let reason = Reason::new(ReasonCode::BudgetExceeded, shortfall.detail.clone());
-        let is_given_up = task.custody.cancel.as_ref().is_some_and(|cancel| {
-            !cancel.by.is_budget || now.wall.0.saturating_sub(cancel.at.0) >= self.config.provider.result_ms_max
-        });
+        let is_given_up = task.custody.cancel.as_ref().is_some_and(|cancel| !cancel.by.is_budget);
         if is_given_up {
             task.set_shortfall(None);
             let why = "its results were not fetched, because their egress would exceed its quote or a budget";

@@ -126,6 +126,9 @@ impl Provider {
                 60_000,
             ));
         }
+        if let Some((_, detail)) = self.stores_most.as_ref().filter(|(origin, _)| *origin == from) {
+            return Err(Refusal::new(Reason::new(ReasonCode::DiskFull, detail.clone()), 60_000));
+        }
         if self.leases.len() >= policy.leases_max {
             return Err(Refusal::new(
                 Reason::new(ReasonCode::Busy, "the region has reached its limit of concurrent runs"),

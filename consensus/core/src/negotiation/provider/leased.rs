@@ -485,9 +485,9 @@ impl Provider {
     }
 
     /// Retransmits an unacknowledged end with exponential backoff, until the lease has not been renewed for
-    /// `result_ms_max`. An origin renews it while it fetches the results or waits for space.
+    /// `unclaimed_ms_max`. An origin renews it while it fetches the results or waits for space.
     pub(super) fn resend(&mut self, now: Now, attempt: Attempt, out: &mut Outbox) {
-        let keep_ms = self.config.provider.result_ms_max;
+        let keep_ms = self.config.provider.unclaimed_ms_max;
         let Some(lease) = self.leases.get_mut(&attempt) else { return };
         if now.mono.since_ms(lease.ended_at.max(lease.until)) > keep_ms {
             self.settle(now, attempt, out);

@@ -178,6 +178,7 @@ pub struct Provider {
     pub(super) absences: absence::Absences,
     pub(super) own_only: bool,
     pub(super) disk_full: bool,
+    stores_most: Option<(MemberId, String)>,
     hosts: hosts::Hosts,
     loans: BTreeMap<Attempt, fetching::Loan>,
     /// Recently evicted tasks, with the reason for which they are declined.
@@ -259,6 +260,7 @@ impl Provider {
             absences: Default::default(),
             own_only: false,
             disk_full: false,
+            stores_most: None,
             hosts: hosts::Hosts::default(),
             loans: BTreeMap::new(),
             evicted: BTreeMap::new(),
@@ -524,6 +526,11 @@ impl Provider {
     /// Stops new work while there is no space for its inputs and results.
     pub fn set_disk_full(&mut self, full: bool) {
         self.changes += u64::from(std::mem::replace(&mut self.disk_full, full) != full);
+    }
+
+    /// Stops the new work of one origin, with this explanation.
+    pub fn set_stores_most(&mut self, origin: Option<(MemberId, String)>) {
+        self.stores_most = origin;
     }
 
     /// Whether the region takes no new work for lack of disk space.

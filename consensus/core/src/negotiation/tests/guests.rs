@@ -42,6 +42,18 @@ pub(super) fn placed_again(net: &mut Net) -> Option<usize> {
 }
 
 #[test]
+fn a_region_that_is_short_of_space_declines_only_the_origin_that_stores_most() {
+    let mut net = cheap_and_expensive(NegotiationConfig::default());
+    let stores_most = |node: u64| Input::StoresMost(Some((cpi::ids::MemberId(node + 1), "delete some".to_owned())));
+
+    net.feed(1, stores_most(2));
+    assert_eq!(submit(&mut net, 1, 1), Some(1));
+    net.feed(1, stores_most(0));
+    assert_eq!(submit(&mut net, 2, 1), Some(2));
+    assert!(!net.provider(1).digest(1, 1).draining);
+}
+
+#[test]
 fn a_full_region_declines_and_closes_its_pools_until_it_has_space() {
     let mut net = cheap_and_expensive(NegotiationConfig::default());
     net.feed(1, Input::DiskFull(true));

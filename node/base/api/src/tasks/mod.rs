@@ -153,7 +153,7 @@ pub struct ArtifactView {
     /// Whether the file is executable.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub executable: bool,
-    /// Whether the content was deleted after `artifacts.result_ttl_s`. Set only in the list of a task's artifacts.
+    /// Whether the content was deleted or has expired. Set only in the list of a task's artifacts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expired: bool,
 }
@@ -227,8 +227,8 @@ pub struct TaskView {
     /// The custodian that currently manages the task.
     pub holder: String,
     /// Replication of the inputs: `none`; `copied` once all custodians have confirmed their copies (a custodian other
-    /// than the origin reports only its own copy); `unconfirmed` before that; `origin_only` if no copies are made. In
-    /// the last two cases the task may end as `input_lost` if its origin is lost.
+    /// than the origin reports only its own copy), or one has if they exceed 64 MiB; `unconfirmed` before that;
+    /// `origin_only` if no copies are made. In the last two cases the task may end as `input_lost` if its origin is lost.
     pub inputs_kept: String,
     /// Whether cancellation was requested.
     pub cancel_requested: bool,

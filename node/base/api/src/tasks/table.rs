@@ -2,6 +2,7 @@
 
 use super::TaskView;
 use crate::billing::{CostView, TaskCostView};
+use crate::storage::ResultKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -48,8 +49,12 @@ pub struct TaskRow {
     pub metrics: BTreeMap<String, f64>,
     /// The service of which it is a replica.
     pub service: Option<String>,
-    /// When its outputs, logs and checkpoints expire, RFC 3339 UTC. Null before its end, and if they were deleted.
+    /// When its outputs, logs and checkpoints expire, RFC 3339 UTC. Null before its end, while some wait for
+    /// their download, and if they were deleted.
     pub results_expire_at: Option<String>,
+    /// The results that do not expire before its owner has downloaded them. For an array, those of one element.
+    #[serde(default)]
+    pub unfetched: Vec<ResultKind>,
 }
 
 /// A page of the table of runs.

@@ -320,6 +320,7 @@ mod tests {
             metrics: BTreeMap::new(),
             service: None,
             results_expire_at: None,
+            unfetched: Vec::new(),
         }
     }
 

@@ -153,7 +153,10 @@ async fn add_row(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
     task.json["commit_text"] = json!(row.git_commit.as_deref().map(super::table::commit_text));
 
     let expiry = row.results_expire_at.and_then(|at| at.parse::<Timestamp>().ok());
-    task.json["expiry_text"] = json!(expiry.map(|at| expiry_text(at, Timestamp::now(), &row.task.short_id)));
+    let unfetched: Vec<_> = row.unfetched.iter().map(|kind| kind.in_words()).collect();
+    let waiting = (!unfetched.is_empty()).then(|| format!("not before the download of its {}", unfetched.join(", ")));
+    task.json["expiry_text"] =
+        json!(expiry.map(|at| expiry_text(at, Timestamp::now(), &row.task.short_id)).or(waiting));
 }
 
 fn expiry_text(at: Timestamp, now: Timestamp, id: &str) -> String {

@@ -1,5 +1,6 @@
 //! Regions on paused time, each with its loops, records, artifact store, cache and billing.
 
+mod automatic;
 mod copies;
 mod egress;
 mod rent;
@@ -84,11 +85,12 @@ impl Region {
             backends: node.backends.clone(),
             runs: RunTable::default(),
             data_dir: node.dir().to_owned(),
+            custodian_regions: Vec::new(),
             stop: node.stop.clone(),
         });
         let tasks = task_service(&node, store);
         datasets.start(&tasks);
-        let repair = node.negotiation.read_model().repairs().clone().run(vec![datasets.repairer(Vec::new())]);
+        let repair = node.negotiation.read_model().repairs().clone().run(vec![datasets.repairer()]);
         tokio::spawn(node.stop.clone().run_until_cancelled_owned(repair));
 
         let accounts =
@@ -108,15 +110,19 @@ impl Region {
         Self::start(self.node.restart_after(downtime).await, self.servers)
     }
 
-    /// Uploads a dataset whose only file contains its name.
+    /// Uploads a dataset without automatic copies. Its only file contains its name.
     async fn put(&self, name: &str) -> Content {
+        self.put_with(name, name.as_bytes(), 1).await
+    }
+
+    async fn put_with(&self, name: &str, mut bytes: &[u8], copies: u8) -> Content {
         let store = self.datasets.store();
-        let file = store.put_bytes(name.to_owned().into()).await.unwrap();
+        let file = store.put_reader(&mut bytes).unwrap();
         let part = FilePart { path: FILE.into(), digest: file.digest, size_bytes: file.size_bytes, executable: false };
         let manifest = store.put_bytes(Manifest::new(Vec::new(), vec![part]).to_bytes().into()).await.unwrap();
 
         let content = Content { digest: manifest.digest, size_bytes: manifest.size_bytes + file.size_bytes };
-        let version = Version::new(random_id(), Some(content), "ada");
+        let version = Version { copies, ..Version::new(random_id(), Some(content), "ada") };
         self.datasets.add(PROJECT, &name.parse().unwrap(), version).await.unwrap();
         content
     }
@@ -160,6 +166,7 @@ fn task_service(node: &Node, store: ArtifactStore) -> Arc<TaskService> {
         store,
         arrivals: Arrivals::new(Arc::new(NoResults)),
         results_ms: 0,
+        keeps_unfetched: true,
         dictionary: Arc::new(Dictionary::first),
         idempotency_ttl_ms: 0,
         classifications: BTreeMap::new(),

@@ -5,6 +5,23 @@ use super::*;
 const RUN: RunKey = RunKey { task: TASK, fence: Fence { epoch: Epoch { counter: 1, member: HERE }, attempt: 1 } };
 
 #[tokio::test]
+async fn a_last_resort_is_evicted_only_if_the_other_expendable_artifacts_do_not_suffice() {
+    for last in 0..2 {
+        let dir = tempfile::tempdir().unwrap();
+        let here = store(&dir, "here").bounded(MAX, 200);
+        let put = async |byte| here.put_bytes(vec![byte; 100].into()).await.unwrap().digest;
+        let all = [put(1).await, put(2).await];
+        here.pin(PinOwner::Task(TASK), all, []).unwrap();
+        here.mark_last_resort(PinOwner::Task(TASK), &all[last]).unwrap();
+        here.mark_expendable(PinOwner::Task(TASK), &all[1 - last]).unwrap();
+
+        let admit = |bytes| (here.admit(Some(TASK), ContentDigest([9; 32]), bytes, 0).is_ok(), here.has(&all[last]));
+        assert_eq!(admit(100), (true, true));
+        assert_eq!(admit(200), (true, false));
+    }
+}
+
+#[tokio::test]
 async fn a_write_evicts_cached_copies_and_then_expendable_ones() {
     let dir = tempfile::tempdir().unwrap();
     let here = store(&dir, "here").bounded(MAX, 400);
@@ -22,6 +39,26 @@ async fn a_write_evicts_cached_copies_and_then_expendable_ones() {
     assert_eq!(here.waiting_results(TASK), [result]);
     assert_eq!(admit(200), (true, [false, false, true, true]));
     assert_eq!(here.status().full, None);
+}
+
+#[tokio::test]
+async fn fetched_results_restore_the_reserve_unless_another_task_needs_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let here = store(&dir, "here").bounded(1000, 1000);
+    let mut all = Vec::new();
+    for size in [300, 301, 350] {
+        all.push(here.put_bytes(content(size)).await.unwrap().digest);
+    }
+    here.pin(PinOwner::Task(TASK), all.iter().copied(), []).unwrap();
+    here.pin(PinOwner::Task(cpi::ids::TaskId([99; 16])), [all[0]], []).unwrap();
+
+    here.set_fetched(TASK, vec![all[0]]);
+    assert_eq!(here.restore_reserve().map(|left| left.0), Some(49));
+
+    here.set_fetched(TASK, vec![all[0], all[1]]);
+    assert!(here.restore_reserve().is_none());
+    assert_eq!(all.iter().map(|digest| here.has(digest)).collect::<Vec<_>>(), [true, false, true]);
+    assert!(here.is_discarded(TASK, &all[1]) && !here.is_discarded(TASK, &all[0]));
 }
 
 #[tokio::test]

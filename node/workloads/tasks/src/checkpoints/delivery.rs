@@ -74,7 +74,6 @@ impl TaskCheckpoints {
         );
         self.peers.mesh.serve(super::fallback::RESUMING, self.clone(), Self::resuming);
         self.peers.mesh.serve(super::local::SHARE, self.clone(), Self::share);
-        self.peers.mesh.serve(super::local::RENEW, self.clone(), Self::renew);
     }
 
     async fn note_delivered(self, from: MemberId, run: Attempt) -> Result<CheckpointMark, String> {

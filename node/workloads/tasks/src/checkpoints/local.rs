@@ -23,8 +23,6 @@ use tokio::sync::watch;
 
 /// From a custodian to a provider. The response is whether it keeps all of the files for that custodian.
 pub(super) const SHARE: Endpoint<Share, bool> = Endpoint::new("runs.share_kept").timeout(Duration::from_secs(3));
-/// From a custodian to a provider: what it keeps of the task is still needed.
-pub(super) const RENEW: Endpoint<TaskId, ()> = Endpoint::new("runs.renew_kept");
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Share {
@@ -202,17 +200,6 @@ impl TaskCheckpoints {
             && matches!(mesh.call(SHARE, provider, &Share { task, digests, reader }).await, Ok(true))
     }
 
-    /// Keeps a provider's copies from expiring. The repair loop repeats it, so a failure is ignored.
-    pub(crate) async fn renew_at(&self, provider: MemberId, task: TaskId) {
-        if self.peers.mesh.is_connected(provider) {
-            let _ = self.peers.mesh.call(RENEW, provider, &task).await;
-        }
-    }
-
-    pub(super) async fn renew(self, from: MemberId, task: TaskId) -> Result<(), String> {
-        blocking(move || self.fetcher.store().renew_for(from, task)).await
-    }
-
     pub(super) async fn share(self, from: MemberId, share: Share) -> Result<bool, String> {
         let Share { task, digests, reader } = share;
         let store = self.fetcher.store().clone();
@@ -234,4 +221,4 @@ impl TaskCheckpoints {
 }
 
 #[cfg(test)]
-golden::calls!(SHARE, RENEW);
+golden::calls!(SHARE);

@@ -1,6 +1,6 @@
 //! Tells owners about lost files, single copies, and runs whose work is not being saved.
 
-use super::{RepairError, expiry, wants_second_copy};
+use super::{RepairError, wants_second_copy};
 use crate::negotiation::TaskEntry;
 use crate::records::copies::CopyState;
 use crate::service::TaskService;
@@ -40,14 +40,10 @@ const MISSED_SAVES_MAX: u64 = 3;
 
 /// Starts raising the alerts.
 pub fn watch(service: Arc<TaskService>, alerts: Alerts, stop: &CancellationToken) {
-    let interval = expiry::check_interval(service.parts.results_ms);
-    let state = (service, alerts);
-    background::every("expiry_warnings", interval, stop, state.clone(), |(service, alerts)| async move {
-        if let Err(error) = expiry::warn(service, &alerts).await {
-            tracing::warn!(%error, "failed to warn of expiring results");
-        }
-    });
+    let space = crate::service::retention::space::watch(Arc::clone(&service), alerts.clone(), stop.clone());
+    background::spawn("store_space", space);
 
+    let state = (service, alerts);
     let started = tokio::time::Instant::now();
     background::every("loss_alerts", LOSS_INTERVAL, stop, state.clone(), move |(service, alerts)| {
         // A restart forgets the faults until the first checks have found them again.

@@ -1,136 +1,68 @@
-//! Warns an owner before results that nobody has fetched expire, and keeps them longer on request.
+//! Reports when the results of a task expire, and keeps them longer on request.
 
-use super::alerts::affected;
 use super::{RepairError, Subject};
 use crate::negotiation::TaskEntry;
-use crate::negotiation::copies::outputs_of;
 use crate::records::TaskRecordsError;
 use crate::records::copies::KEPT_UNTIL;
 use crate::records::holdings::Mark;
+use crate::service::retention::{Fetch, Results};
 use crate::service::{TaskError, TaskService};
 use consensus_base::time::Timestamp;
-use consensus_core::negotiation::TaskState;
 use consensus_store::RecordBatch;
 use cpi::ids::TaskId;
-use node_alerts::{Alerts, NewAlert};
-use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
+use node_api::storage::ResultKind;
 use node_api::time::{now_ms, rfc3339};
-use node_artifacts::downloads;
-use node_telemetry::spawn::spawn_blocking;
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
 
-const DAY_MS: u64 = 86_400_000;
-pub(super) const KEPT_MS_MAX: u64 = 365 * DAY_MS;
-/// The tasks that one warning names.
-const NAMED_MAX: usize = 10;
+pub(super) const KEPT_MS_MAX: u64 = 365 * 86_400_000;
 
-/// How long before the expiry an owner is warned at the latest. It covers a weekend.
-fn notice_ms(results_ms: u64) -> u64 {
-    (results_ms / 2).min(3 * DAY_MS)
-}
-
-pub(super) fn check_interval(results_ms: u64) -> Duration {
-    Duration::from_secs((notice_ms(results_ms) / 4000).clamp(1, 3600))
-}
-
-/// A task whose owner has yet to be warned.
-struct Expiring {
-    id: TaskId,
-    label: String,
-    expiry_ms: u64,
-}
-
-/// Raises one alert for each owner. It includes the tasks that would soon follow, so there is at most one a day.
-pub(super) async fn warn(service: Arc<TaskService>, alerts: &Alerts) -> Result<(), RepairError> {
-    let notice_ms = notice_ms(service.parts.results_ms);
-    let due_ms = now_ms() + notice_ms;
-    let scanner = Arc::clone(&service);
-    let by_owner = spawn_blocking(move || scanner.expiring_before(due_ms + notice_ms / 3)).await??;
-
-    for (principal, mut tasks) in by_owner {
-        tasks.sort_by_key(|task| task.expiry_ms);
-        let Some(first) = tasks.first().filter(|first| first.expiry_ms <= due_ms) else { continue };
-
-        let mut names: Vec<_> = tasks.iter().take(NAMED_MAX).map(|task| task.label.clone()).collect();
-        names.extend((tasks.len() > NAMED_MAX).then(|| format!("and {} more", tasks.len() - NAMED_MAX)));
-        let owner = Owner::parse(&principal);
-        let alert = NewAlert {
-            kind: "results_expiring",
-            subject: first.id.to_string(),
-            summary: format!(
-                "results that nobody has fetched expire from {}: {}",
-                rfc3339(Timestamp(first.expiry_ms)),
-                names.join(", ")
-            ),
-            next_step: "Download them, or keep them with `causeway result keep TASK`.".to_owned(),
-            user: Some(owner.user.to_owned()),
-            ..NewAlert::default()
-        };
-        alerts.raise_for(owner.project, alert);
-
-        for task in tasks {
-            service.checkpoints()?.change_copies(task.id, |state| state.warned_of_ms = Some(task.expiry_ms)).await?;
-        }
-    }
-    Ok(())
+/// When the last file of a task or array expires.
+#[derive(Default)]
+pub(crate) struct Expiry {
+    /// RFC 3339 UTC.
+    pub at: Option<String>,
+    /// The results for whose download that waits.
+    pub unfetched: Vec<ResultKind>,
 }
 
 impl TaskService {
-    /// Whether the outputs of an ended task, or else its checkpoint, were downloaded or used here. True if it has neither.
+    pub(crate) fn results(&self) -> Results<'_> {
+        Results {
+            tasks: self.read_model(),
+            store: &self.parts.store,
+            results_ms: self.parts.results_ms,
+            keeps_unfetched: self.parts.keeps_unfetched,
+        }
+    }
+
+    /// Whether the owner has received the outputs of a task, or else its checkpoint. True if it has neither.
     pub(super) fn is_fetched(&self, task: &TaskEntry) -> Result<bool, RepairError> {
-        let id = task.record.task;
-        let records = self.read_model().records();
-        let outputs = outputs_of(&task.custody).iter().filter(|file| file.size_bytes > 0);
-        let mut digests: Vec<_> = outputs.map(|file| file.digest).collect();
-        if let Some(latest) = records.checkpoints(id)?.latest.filter(|_| digests.is_empty())
-            && records.checkpoint_history(id)?.retried_as.is_none()
-        {
-            digests.push(latest.digest);
-        }
-
-        for digest in digests.iter().filter(|digest| !self.parts.store.is_discarded(id, digest)) {
-            // An earlier task may have had the same content.
-            if downloads::last_ms(records.records(), digest)? < Some(task.record.submitted.0) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        let fetches = self.results().read(task)?;
+        let has_outputs = crate::negotiation::copies::outputs_of(&task.custody).iter().any(|it| it.size_bytes > 0);
+        Ok(fetches.of(if has_outputs { ResultKind::Outputs } else { ResultKind::Checkpoint }) != Fetch::Awaited)
     }
 
-    /// When the results of a task expire. Those of an element last as long as its array's.
-    pub(crate) fn expiry_ms(&self, task: &TaskEntry) -> Result<Option<u64>, RepairError> {
-        let own = self.read_model().records().expiry_ms(&task.custody, self.parts.results_ms)?;
-        Ok(match self.read_model().deferred().end_of_parent(task.record.task) {
-            None => own,
-            Some(end) => own.zip(end).map(|(own, end)| own.max(end.0.saturating_add(self.parts.results_ms))),
+    /// The end of a task or array, in Unix ms.
+    pub(crate) fn ended_ms(&self, id: TaskId) -> Result<Option<u64>, RepairError> {
+        if self.deferred().contains(id) {
+            return Ok(self.deferred().end_of_parent(id).flatten().map(|at| at.0));
+        }
+        Ok(self.read_model().records().summary(id)?.and_then(|summary| summary.ended).map(|at| at.0))
+    }
+
+    /// Empty before the end, and after a deletion. Blocking.
+    pub(crate) fn expiry(&self, id: TaskId) -> Result<Expiry, RepairError> {
+        let ended_ms = self.ended_ms(id)?;
+        if ended_ms.is_none() || self.parts.store.is_deleted(id) {
+            return Ok(Expiry::default());
+        }
+
+        let results = self.results();
+        let fetches = results.of(id)?;
+        Ok(Expiry {
+            at: results.expiry_ms(id, ended_ms, fetches.all())?.map(|ms| rfc3339(Timestamp(ms))),
+            unfetched: ResultKind::ALL.into_iter().filter(|kind| results.is_held(fetches.of(*kind))).collect(),
         })
-    }
-
-    /// By principal. Blocking.
-    fn expiring_before(&self, until_ms: u64) -> Result<BTreeMap<String, Vec<Expiring>>, RepairError> {
-        let records = self.read_model().records();
-        let mut by_owner = BTreeMap::<_, Vec<_>>::new();
-        for id in self.read_model().ids_before(TaskState::is_ended, None, usize::MAX) {
-            let ended = records.summary(id)?.and_then(|summary| summary.ended);
-            if ended.is_none_or(|at| at.0.saturating_add(self.parts.results_ms) > until_ms)
-                || self.read_model().is_kept(id)
-            {
-                continue;
-            }
-
-            let Some(task) = self.read_model().task(id)? else { continue };
-            let Some(expiry_ms) = self.expiry_ms(&task)?.filter(|ms| (now_ms()..=until_ms).contains(ms)) else {
-                continue;
-            };
-            if records.copy_state(id)?.warned_of_ms != Some(expiry_ms) && !self.is_fetched(&task)? {
-                let expiring = Expiring { id, label: affected(&task).to_string(), expiry_ms };
-                by_owner.entry(task.record.principal.clone()).or_default().push(expiring);
-            }
-        }
-        Ok(by_owner)
     }
 
     /// Keeps the files of an ended task or array for `ms` from now. They never go earlier than they would have.
@@ -169,6 +101,7 @@ impl TaskService {
         let written = records.records().commit(batch).await;
         written.map_err(|error| TaskError::from(TaskRecordsError::from(error)))?;
 
+        self.results().note_kept(&tasks);
         // The check tells the other custodians.
         tasks.into_iter().for_each(|task| self.read_model().repairs().request(Subject::Task(task)));
         Ok(())

@@ -101,7 +101,10 @@ pub(super) async fn find(
     let was_lost = |kind| service.read_model().repairs().has_fault(Subject::Task(task.record.task), kind);
     let mut faults = Vec::new();
 
-    if (is_fetch_settled || was_lost(RESULTS_LOST)) && lacks_outputs(service, task)? {
+    if (is_fetch_settled || was_lost(RESULTS_LOST))
+        && lacks_outputs(service, task)?
+        && !has_expired_elsewhere(service, task).await?
+    {
         let next_step = "Restore a backup with its artifacts, or run the tasks again. \
             `causeway result delete TASK` gives them up.";
         faults.push((RESULTS_LOST, fault_of(task, "no region has a whole copy of some outputs", next_step)));
@@ -133,6 +136,23 @@ pub(super) fn find_deferred(service: &TaskService, id: TaskId) -> Option<(&'stat
 
     let fault = Fault::new(&subject, INPUTS_SUMMARY.to_owned(), INPUTS_NEXT_STEP, tasks);
     Some((INPUTS_LOST, fault.owned_by(owner.project, Some(owner.user))))
+}
+
+/// A restored origin does not know what expired after its backup. It takes that over from the other custodians.
+async fn has_expired_elsewhere(service: &TaskService, task: &TaskEntry) -> Result<bool, RepairError> {
+    let id = task.record.task;
+    if !matches!(node_storage::restore::last(service.read_model().records().records()), Ok(Some(_))) {
+        return Ok(false);
+    }
+
+    let has_expired = service.survey(&task.custody).await?.0.iter().any(|(_, holding)| holding.has_expired);
+    if has_expired {
+        let store = service.parts.store.clone();
+        let mut gone: Vec<ContentDigest> = outputs_of(&task.custody).iter().map(|file| file.digest).collect();
+        gone.retain(|digest| !store.has(digest));
+        spawn_blocking(move || store.abandon(id, &gone).and_then(|()| store.expire(id, &gone))).await??;
+    }
+    Ok(has_expired)
 }
 
 fn lacks_outputs(service: &TaskService, task: &TaskEntry) -> Result<bool, RepairError> {

@@ -1,12 +1,14 @@
 //! Verifies and repairs the copies of all stored files.
 //!
 //! `repair` is the one loop. Each kind of owner implements [`Repairer`]: `tasks` for inputs, results and checkpoints, and
-//! `node-datasets` for datasets and snapshots. `scrub` reads the store, so that the loop sees damage as a missing file.
+//! `node-datasets` for datasets and snapshots. `inputs` makes the second copy of large inputs.
+//! `scrub` reads the store, so that the loop sees damage as a missing file.
 //! `losses` starts it for a file that is no longer whole, and decides what has no copy left.
-//! `alerts` tells owners what could not be repaired, and `expiry` what is about to be deleted.
+//! `alerts` tells owners what could not be repaired. `expiry` shows and extends how long results stay.
 
 mod alerts;
 mod expiry;
+mod inputs;
 mod losses;
 mod repair;
 mod scrub;

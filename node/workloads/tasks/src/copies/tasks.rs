@@ -1,10 +1,10 @@
-//! Keeps a task's large results and its latest checkpoint in two regions. Small files go to all custodians.
+//! Keeps a task's large inputs, large results and latest checkpoint in two regions. Small files go to all custodians.
 //!
 //! Each custodian asks the others what they have, and all apply the same rule: the first ones that lack the files and
 //! have not failed to store them make the missing copies. So no region has to be up to give orders.
 
 use super::alerts::{ONE_COPY, fault_of};
-use super::{Outcome, RepairError, Repairer, Subject, losses, wants_second_copy};
+use super::{Outcome, RepairError, Repairer, Subject, inputs, losses, wants_second_copy};
 use crate::checkpoints::{CopyStatus, TaskCheckpoints, position};
 use crate::negotiation::copies::{has_large_results, outputs_of};
 use crate::negotiation::{CopyRepair, ResultFetcher as _, TaskEntry};
@@ -16,7 +16,7 @@ use crate::service::TaskService;
 use adapter_contract::sync::lock;
 use async_trait::async_trait;
 use consensus_core::custody::CustodyRecord;
-use consensus_core::negotiation::{FileRef, TaskState, read_document};
+use consensus_core::negotiation::{FileRef, TaskRecord, TaskState, read_document};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::Durability;
@@ -55,10 +55,16 @@ struct HoldingRequest {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Holding {
     pub has_outputs: bool,
+    /// Whether it has all the large inputs of an open task.
+    #[serde(default)]
+    has_inputs: bool,
     pub checkpoint: Option<Checkpoint>,
     /// Whether its last attempt to make a copy failed.
     has_failed: bool,
     pub received_bytes: u64,
+    /// Whether its outputs have expired.
+    #[serde(default)]
+    pub has_expired: bool,
 }
 
 /// The custodians that responded, the origin first.
@@ -205,12 +211,20 @@ impl TaskFiles {
 
         let is_deleted = self.service.parts.store.is_deleted(task);
         let checkpoint = self.checkpoints.record(task).map_err(io::Error::other)?.stored;
-        let has_all_outputs = !outputs_of(&custody).is_empty() && self.missing_outputs(&custody).is_empty();
+        let has_any_output =
+            outputs_of(&custody).iter().any(|it| !self.service.parts.store.is_discarded(task, &it.digest));
+        let has_all_outputs = has_any_output && self.missing_outputs(&custody).is_empty();
+        let has_inputs = match self.with_large_inputs(&custody)? {
+            Some(record) => inputs::missing(self.checkpoints.fetcher(), &record).await.is_ok_and(|it| it.is_empty()),
+            None => false,
+        };
         Ok(Some(Holding {
+            has_inputs,
             has_outputs: !is_deleted && has_all_outputs && !lock(&self.copying).contains(&task),
             checkpoint: checkpoint.filter(|_| !is_deleted),
             has_failed: lock(&self.failed).contains(&task) || self.is_excluded(task)?,
             received_bytes: self.records().copy_state(task)?.received_bytes,
+            has_expired: !has_any_output || self.records().expired_at_ms(task)?.is_some(),
         }))
     }
 
@@ -220,6 +234,12 @@ impl TaskFiles {
             !fetcher.keeps(custody.task, &file.digest) && !fetcher.store().is_discarded(custody.task, &file.digest)
         };
         outputs_of(custody).iter().filter(is_missing).cloned().collect()
+    }
+
+    /// The task, if it needs a second copy of its large inputs.
+    fn with_large_inputs(&self, custody: &CustodyRecord) -> Result<Option<Arc<TaskRecord>>, RepairError> {
+        let task = if custody.end.is_none() { self.service.read_model().task(custody.task)? } else { None };
+        Ok(task.map(|task| task.record).filter(|record| inputs::is_wanted(record, custody)))
     }
 
     /// Whether the origin has reported that this node may get no more copies of a task's files.
@@ -238,6 +258,10 @@ impl TaskFiles {
     /// The latest checkpoint, unless a run is taking care of its copy.
     fn resting_checkpoint(&self, custody: &CustodyRecord) -> Result<Option<Checkpoint>, RepairError> {
         let Some(latest) = self.records().checkpoints(custody.task)?.latest else { return Ok(None) };
+        if self.service.parts.store.is_discarded(custody.task, &latest.digest) {
+            return Ok(None);
+        }
+
         let handed_over = self.records().copy_state(custody.task)?.handed_over;
         Ok((custody.state != TaskState::Running || position(handed_over) == position(latest)).then_some(latest))
     }
@@ -246,6 +270,7 @@ impl TaskFiles {
         Ok(has_counted_results(custody)
             || (custody.origin == self.me && self.service.excluded_custodians(custody)?.is_some())
             || self.resting_checkpoint(custody)?.is_some()
+            || self.with_large_inputs(custody)?.is_some()
             || self.records().kept_until_ms(custody.task)?.is_some())
     }
 
@@ -257,28 +282,15 @@ impl TaskFiles {
         Ok(has_other_regions && !has_declined && !self.service.is_fetched(task)?)
     }
 
-    /// A provider that is no custodian does not know that the task still waits, or that its owner keeps the results.
-    async fn renew_at_providers(&self, custody: &CustodyRecord) -> Result<(), RepairError> {
-        if custody.end.is_some() && self.records().kept_until_ms(custody.task)?.is_none() {
-            return Ok(());
-        }
-
-        let mut providers = BTreeSet::from_iter(self.resting_checkpoint(custody)?.map(|latest| latest.provider));
-        providers.extend(custody.binding.as_ref().map(|binding| binding.provider));
-        providers.retain(|provider| !custody.is_seated(*provider));
-        for provider in providers {
-            self.checkpoints.renew_at(provider, custody.task).await;
-        }
-        Ok(())
-    }
-
     /// Makes the copies that are this node's turn. Returns the fewest copies that any of the task's files had before.
     async fn make_copies(&self, task: &TaskEntry, survey: &Survey) -> Result<usize, RepairError> {
         let custody = &task.custody;
         let mut fewest = COPIES;
         let mut result = Ok(());
 
-        if has_counted_results(custody) {
+        let is_stored =
+            |file: &FileRef| file.size_bytes > 0 && !self.service.parts.store.is_discarded(custody.task, &file.digest);
+        if has_counted_results(custody) && outputs_of(custody).iter().any(is_stored) {
             let holders = self.service.output_holders(custody, survey).await?;
             fewest = holders.len();
             if custody.origin != self.me && survey.is_turn_of(self.me, &holders) {
@@ -307,6 +319,15 @@ impl TaskFiles {
             }
         }
 
+        if inputs::is_wanted(&task.record, custody) {
+            let holders = survey.holders(|holding| holding.has_inputs);
+            fewest = fewest.min(holders.len());
+            self.service.read_model().set_copies(custody.task, &holders);
+            if custody.origin != self.me && survey.is_turn_of(self.me, &holders) {
+                result = inputs::copy(&self.checkpoints, self.records(), &task.record, holders[0]).await.and(result);
+            }
+        }
+
         lock(&self.failed).remove(&custody.task);
         if let Err(error) = result {
             tracing::debug!(task_id = %custody.task, %error, "failed to make a second copy; another custodian will");
@@ -327,15 +348,9 @@ impl TaskFiles {
             return Err(Reason::new(ReasonCode::DiskFull, "its space was needed").into());
         }
 
-        for FileRef { digest, size_bytes, .. } in missing {
-            let moved = fetcher.fetch(from, task, digest, size_bytes).await.map_err(io::Error::other)?;
-            let store = fetcher.store().clone();
-            let pin = move || {
-                store.pin(PinOwner::Task(task), [digest], [])?;
-                store.mark_expendable(PinOwner::Task(task), &digest)
-            };
-            spawn_blocking(pin).await??;
-            self.checkpoints.change_copies(task, |state| state.received_bytes += moved.bytes).await?;
+        for file in missing {
+            let moved_bytes = inputs::fetch_spare(fetcher, task, from, &file).await?;
+            self.checkpoints.change_copies(task, |state| state.received_bytes += moved_bytes).await?;
         }
         self.checkpoints.change_copies(task, |state| state.has_made_spare = true).await?;
         Ok(())
@@ -356,7 +371,11 @@ impl Repairer for TaskFiles {
         let mut subjects = Vec::new();
         for custody in self.records().custody_records() {
             let custody = custody?;
-            if self.is_responsible(&custody)? && (self.needs_survey(&custody)? || self.own.may_lack_files(&custody)?) {
+            if self.is_responsible(&custody)?
+                && (self.service.may_have_left_behind(&custody)?
+                    || self.needs_survey(&custody)?
+                    || self.own.may_lack_files(&custody)?)
+            {
                 subjects.push(Subject::Task(custody.task));
             }
         }
@@ -389,10 +408,10 @@ impl Repairer for TaskFiles {
         }
         if is_origin {
             outcome.faults = losses::find(&self.service, &task, !outcome.is_pending).await?;
+            outcome.is_pending |= !self.service.collect_left_behind(&task).await?;
         }
 
         if self.needs_survey(custody)? {
-            self.renew_at_providers(custody).await?;
             let survey = self.service.survey(custody).await?;
             if is_origin && let Some(excluded) = self.service.excluded_custodians(custody)? {
                 // A custodian that has missed the survey would still send files to the excluded ones.
@@ -411,7 +430,7 @@ impl Repairer for TaskFiles {
                 let next_step = "Download them. `causeway result show TASK` lists the copies; a task may have no other custodians, or they may be full or away.";
                 outcome
                     .faults
-                    .push((ONE_COPY, fault_of(&task, "results or checkpoints have only one copy", next_step)));
+                    .push((ONE_COPY, fault_of(&task, "inputs, results or checkpoints have only one copy", next_step)));
             }
         }
         Ok(outcome)

@@ -3,15 +3,18 @@
 use super::{RepairError, Subject};
 use crate::checkpoints::internal;
 use crate::service::TaskService;
+use crate::service::retention::Fetch;
 use consensus_base::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use node_api::problem::ApiError;
-use node_api::storage::ResultsView;
+use node_api::storage::{ResultKind, ResultPartView, ResultsView};
 use node_api::time::rfc3339;
+use node_telemetry::spawn::spawn_blocking;
+use std::sync::Arc;
 
 impl TaskService {
     /// For an array, only the expiry is shown.
-    pub(crate) async fn results_view(&self, id: TaskId) -> Result<ResultsView, ApiError> {
+    pub(crate) async fn results_view(self: &Arc<Self>, id: TaskId) -> Result<ResultsView, ApiError> {
         self.get(id)?;
 
         let mut view = ResultsView { task: id.to_string(), ..Default::default() };
@@ -21,17 +24,31 @@ impl TaskService {
         Ok(view)
     }
 
-    async fn fill_results_view(&self, id: TaskId, view: &mut ResultsView) -> Result<(), RepairError> {
+    /// The expiry of all files, and of each kind of results. Blocking.
+    fn expiries(&self, id: TaskId) -> Result<(Option<String>, Vec<ResultPartView>), RepairError> {
+        let results = self.results();
+        let ended_ms = self.ended_ms(id)?;
+        let fetches = results.until(id, |_| false)?;
+        let expires_at = |fetch| results.expiry_ms(id, ended_ms, fetch).map(|ms| ms.map(|ms| rfc3339(Timestamp(ms))));
+
+        let mut parts = Vec::new();
+        for kind in ResultKind::ALL.into_iter().filter(|kind| fetches.of(*kind) != Fetch::Nothing) {
+            let fetch = fetches.of(kind);
+            parts.push(ResultPartView { kind, fetched: fetch != Fetch::Awaited, expires_at: expires_at(fetch)? });
+        }
+        Ok((expires_at(fetches.all())?, parts))
+    }
+
+    async fn fill_results_view(self: &Arc<Self>, id: TaskId, view: &mut ResultsView) -> Result<(), RepairError> {
+        let this = Arc::clone(self);
+        (view.expires_at, view.parts) = spawn_blocking(move || this.expiries(id)).await??;
+
         let records = self.read_model().records();
-        let time = |ms: u64| rfc3339(Timestamp(ms));
         let Some(task) = self.read_model().task(id)? else {
-            let end = self.read_model().deferred().end_of_parent(id).flatten();
-            let usual_ms = end.map(|end| end.0.saturating_add(self.parts.results_ms));
-            view.expires_at = usual_ms.max(records.kept_until_ms(id)?).map(time);
+            view.fetched = view.expires_at.is_some() && view.parts.iter().all(|part| part.fetched);
             return Ok(());
         };
 
-        view.expires_at = self.expiry_ms(&task)?.map(time);
         view.fetched = task.custody.closed && self.is_fetched(&task)?;
         view.copies_charged = task.custody.facts.checkpoint_egress_run.is_some();
 
@@ -39,7 +56,9 @@ impl TaskService {
         let survey = self.survey(&task.custody).await?;
         view.copied_bytes = survey.0.iter().map(|(_, holding)| holding.received_bytes).fold(0, u64::saturating_add);
         view.outputs_in = regions(self.output_holders(&task.custody, &survey).await?);
-        if let Some(latest) = records.checkpoints(id)?.latest {
+        if let Some(latest) =
+            records.checkpoints(id)?.latest.filter(|it| !self.parts.store.is_discarded(id, &it.digest))
+        {
             view.checkpoint_in = regions(self.checkpoint_holders(id, latest, &survey).await?);
         }
 

@@ -305,24 +305,27 @@ impl DeferredTasks {
         open.find(|task| task.unread_sources().any(overlaps)).map(|task| (task.row.id, task.row.name.clone()))
     }
 
-    /// Removes the tasks that ended at or before `before_ms`, and the oldest ended ones beyond `ended_max`. Returns their
-    /// ids. A removal that a crash undoes is repeated by the next call.
-    pub fn forget(
-        &self,
-        records: &TaskRecords,
-        before_ms: u64,
-        ended_max: usize,
-        kept: &BTreeSet<TaskId>,
-    ) -> Vec<TaskId> {
+    /// The first and the last id of a deferred task and its elements.
+    pub fn id_range(&self, id: TaskId) -> Option<(TaskId, TaskId)> {
+        self.contains(id).then(|| self.lock().tasks.range(id))
+    }
+
+    /// The tasks that ended at or before `before_ms`, and the oldest ended ones beyond `ended_max`.
+    pub fn due_for_removal(&self, before_ms: u64, ended_max: usize) -> Vec<TaskId> {
         let needed = self.needed(u64::MAX);
-        let inner = &mut *self.lock();
+        let inner = self.lock();
         let excess = (inner.tasks.outlines.len() - inner.open.len()).saturating_sub(ended_max);
         let ended = inner.tasks.outlines.iter().filter_map(|(id, outline)| Some((*id, outline.ended?)));
         let expired =
             ended.enumerate().filter(|(rank, (id, at))| (*rank < excess || at.0 <= before_ms) && !needed.contains(*id));
-        let expired: Vec<TaskId> = expired.map(|(_, (id, _))| id).filter(|id| !kept.contains(id)).collect();
+        expired.map(|(_, (id, _))| id).collect()
+    }
+
+    /// Removes ended tasks. A removal that a crash undoes is due again.
+    pub fn forget(&self, records: &TaskRecords, ids: &[TaskId]) {
+        let inner = &mut *self.lock();
         let mut batch = RecordBatch::default();
-        for id in &expired {
+        for id in ids {
             inner.tasks.remove(*id);
             DEFERRED.delete(&mut batch, id);
             ADMISSIONS.delete(&mut batch, id);
@@ -330,7 +333,6 @@ impl DeferredTasks {
             crate::places::forget_lifting(records.records(), &mut batch, *id);
         }
         drop(records.records().commit(batch));
-        expired
     }
 
     /// The state of a deferred task.

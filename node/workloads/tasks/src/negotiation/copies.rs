@@ -1,22 +1,23 @@
 //! Copies a task's files to its custodians: the inputs while the task is open, the results once it is closed.
 //!
-//! Copying never delays a task. Inputs above [`COPIED_BYTES_MAX`] stay at the origin, and the submitter is informed.
-//! Results beyond it are copied to the origin, and by the repair loop to one more custodian.
+//! Copying never delays a task. The repair loop copies inputs above [`COPIED_BYTES_MAX`] to one custodian.
+//! Results beyond it are copied to the origin, and by that loop to one more custodian.
 //! Inputs count as copied only after the custodians have confirmed it. That loop takes over a copy that fails.
 
 use super::ResultFetcher;
 use crate::copies::{Repairs, Subject};
+use adapter_files::outputs::report::REPORT_LOG;
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::{FileRef, Record, TaskRecord, read_document};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
-use cpi::task::job::FolderInput;
+use cpi::task::job::{FolderInput, TaskDocument};
 use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Maximum total size of a task's inputs, or of its results, that is copied to its custodians.
+/// Maximum total size of a task's inputs, or of its results, that is copied to all its custodians.
 pub const COPIED_BYTES_MAX: u64 = 64 << 20;
 /// Maximum number of concurrent copies.
 const COPIES_AT_ONCE: usize = 8;
@@ -32,12 +33,25 @@ pub struct Copies {
     repairs: Option<Repairs>,
 }
 
-/// Returns the inputs listed in the task document, or `None` if their total size is too large or one has no digest.
+/// Whether a task has uploaded more than every custodian copies. Datasets and models have copies of their own.
+pub(crate) fn has_large_inputs(record: &TaskRecord) -> bool {
+    let uploaded_bytes = |spec: TaskDocument| {
+        let datasets = spec.job.pinned_datasets().map(|dataset| dataset.size_bytes);
+        let others = datasets.chain(spec.job.pinned_models().map(|(_, bytes)| bytes));
+        others.fold(record.need.input_bytes, u64::saturating_sub)
+    };
+    record.need.input_bytes > COPIED_BYTES_MAX
+        && read_document(&record.document).is_ok_and(|spec| uploaded_bytes(spec) > COPIED_BYTES_MAX)
+}
+
+/// Returns the inputs that every custodian copies, or `None` if they are too large for that.
 pub fn inputs_to_copy(record: &TaskRecord) -> Option<Vec<FileRef>> {
+    if has_large_inputs(record) { None } else { uploaded_inputs(record) }
+}
+
+/// Returns the files and the manifests of folders that the task document lists, or `None` if one has no digest.
+pub(crate) fn uploaded_inputs(record: &TaskRecord) -> Option<Vec<FileRef>> {
     let spec = read_document(&record.document).ok()?;
-    if record.need.input_bytes > COPIED_BYTES_MAX || !spec.job.datasets.is_empty() {
-        return None;
-    }
     let file = |input: &cpi::task::InputFile| {
         // If the document gives no size, the total size of all inputs is an upper bound.
         let size_bytes = input.size_bytes.unwrap_or(record.need.input_bytes);
@@ -70,6 +84,12 @@ pub(crate) fn outputs_of(custody: &CustodyRecord) -> &[FileRef] {
     outcome.map_or(&[], |outcome| &outcome.outputs)
 }
 
+/// Whether the run whose result counts has a report, which may name files that it left behind.
+pub(crate) fn has_report(custody: &CustodyRecord) -> bool {
+    let mut logs = custody.end.iter().filter_map(|end| end.outcome.as_ref()).flat_map(|outcome| &outcome.logs);
+    logs.any(|log| log.path == REPORT_LOG)
+}
+
 /// Whether a closed task has outputs that not every custodian copies.
 pub(crate) fn has_large_results(custody: &CustodyRecord) -> bool {
     let logs = custody.end.iter().filter_map(|end| end.outcome.as_ref()).flat_map(|outcome| &outcome.logs);
@@ -84,7 +104,7 @@ impl Copies {
         Self { me, fetcher, slots: Arc::new(Semaphore::new(COPIES_AT_ONCE)), repairs: None }
     }
 
-    /// Leaves failed copies and large results to the repair loop.
+    /// Leaves failed copies and large files to the repair loop.
     pub(super) fn reporting_to(self, repairs: Repairs) -> Self {
         Self { repairs: Some(repairs), ..self }
     }
@@ -93,6 +113,24 @@ impl Copies {
     /// of, and results of a task that was closed elsewhere.
     pub fn start_needed(&self, records: &[Record]) {
         for record in records {
+            if let (Record::Task(task) | Record::Kept(task), Some(repairs)) = (record, &self.repairs)
+                && has_large_inputs(task)
+            {
+                repairs.request(Subject::Task(task.task));
+            }
+
+            // The repair loop fetches what runs left behind.
+            let reported = match record {
+                Record::EndedRun(run) => {
+                    run.logs.iter().flatten().any(|log| log.path == REPORT_LOG).then_some(run.task)
+                }
+                Record::Custody(it) => (it.origin == self.me && it.closed && has_report(it)).then_some(it.task),
+                _ => None,
+            };
+            if let Some((repairs, task)) = self.repairs.as_ref().zip(reported) {
+                repairs.request(Subject::Task(task));
+            }
+
             let Record::Custody(custody) = record else { continue };
             if let Some(repairs) = self.repairs.as_ref().filter(|_| has_large_results(custody)) {
                 repairs.request(Subject::Task(custody.task));

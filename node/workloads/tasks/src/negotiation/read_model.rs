@@ -104,6 +104,8 @@ struct Inner {
     index: TaskIndex,
     /// The labels of the tasks in `index`.
     labels: BTreeMap<TaskId, Labels>,
+    /// Whether any of those has been upkeep since the node started.
+    has_upkeep: bool,
     /// Tasks of other origins for which this node is a custodian. They can be read by id but are never listed.
     kept: BTreeSet<TaskId>,
     kept_index: TaskIndex,
@@ -128,7 +130,9 @@ impl Inner {
         let id = record.task;
         let custody = Arc::new(CustodyRecord::submitted(id, Vec::new(), MemberId(0)));
         if !self.kept.contains(&id) {
-            self.labels.insert(id, Labels::of(&record, &custody));
+            let labels = Labels::of(&record, &custody);
+            self.has_upkeep |= labels.is_upkeep();
+            self.labels.insert(id, labels);
         }
         let summary = Summary { submitted: record.submitted, ..Summary::default() };
         let durability = Durability::Local;
@@ -151,6 +155,7 @@ pub struct TaskReadModel {
     records: TaskRecords,
     deferred: Shared<DeferredTasks>,
     repairs: Repairs,
+    retention: Shared<crate::service::retention::RetentionState>,
     watchers: Shared<broadcast::Sender<(u64, Arc<TaskEvent>)>>,
 }
 
@@ -161,7 +166,9 @@ impl TaskReadModel {
         let inner = Inner { next_index: started, ..Inner::default() };
         let deferred = Shared::new(DeferredTasks::new(records.records().clone()));
         let watchers = Shared::new(broadcast::channel(WATCHERS_LAG_MAX).0);
-        Self { inner: Shared::new(RwLock::new(inner)), records, deferred, repairs: Repairs::default(), watchers }
+        let inner = Shared::new(RwLock::new(inner));
+        let retention = Shared::new(Default::default());
+        Self { inner, records, deferred, repairs: Repairs::default(), retention, watchers }
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner> {
@@ -189,6 +196,7 @@ impl TaskReadModel {
             own.extend((!inner.kept.contains(&id)).then_some(id));
         })?;
         inner.labels = self.records.restore_labels(&own)?;
+        inner.has_upkeep = inner.labels.values().any(Labels::is_upkeep);
         Ok(())
     }
 
@@ -368,6 +376,10 @@ impl TaskReadModel {
         &self.deferred
     }
 
+    pub(crate) fn retention(&self) -> &crate::service::retention::RetentionState {
+        &self.retention
+    }
+
     /// The loop that repairs copies.
     pub fn repairs(&self) -> &Repairs {
         &self.repairs
@@ -409,6 +421,13 @@ impl TaskReadModel {
         let Some(task) = inner.tasks.get_mut(&task).filter(|task| task.custody.is_seated(member)) else { return false };
         task.copies.insert(member);
         true
+    }
+
+    /// Replaces the custodians that are known to have a task's inputs.
+    pub(crate) fn set_copies(&self, task: TaskId, members: &[MemberId]) {
+        if let Some(task) = self.write().tasks.get_mut(&task) {
+            task.copies = members.iter().copied().collect();
+        }
     }
 
     /// Records that `member` was asked to commit or received an award, which allows it to fetch the task's inputs.
@@ -493,6 +512,11 @@ impl TaskReadModel {
             }
         }
         Ok(tasks)
+    }
+
+    /// Whether the index may have tasks that lists leave out.
+    pub(crate) fn has_upkeep(&self) -> bool {
+        self.read().has_upkeep
     }
 
     /// Like [`Self::tasks_before`], but returns only the ids.

@@ -1,7 +1,9 @@
 //! What this node stores about the copies of tasks' files.
 
 use super::{TaskRecords, TaskRecordsError};
+use crate::negotiation::copies::{has_report, outputs_of};
 use consensus_core::custody::CustodyRecord;
+use consensus_core::negotiation::Attempt;
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use node_api::time::now_ms;
@@ -13,6 +15,10 @@ use std::collections::BTreeSet;
 pub(crate) const COPIES: Table<TaskId, CopyState> = Table::versioned::<1>(tables::TASK_COPIES).under(b"c");
 /// Until when an owner keeps the results of a task or array, in Unix ms.
 pub(crate) const KEPT_UNTIL: Table<TaskId, u64> = Table::versioned::<1>(tables::TASK_COPIES).under(b"k");
+/// When all files of a task that had results expired at this node, in Unix ms.
+pub(crate) const EXPIRED: Table<TaskId, u64> = Table::versioned::<1>(tables::TASK_COPIES).under(b"e");
+/// Since when [`EXPIRED`] is complete, in Unix ms.
+pub(crate) const EXPIRY_BY_RECEIPTS: Table<(), u64> = Table::versioned::<1>(tables::TASK_COPIES).under(b"E");
 pub(crate) const RUN_SAVES: Table<(TaskId, Fence), RunSaves> = Table::versioned::<1>(tables::TASK_COPIES).under(b"r");
 pub(crate) const SCRUB: Table<(), ScrubState> =
     Table::versioned::<1>(tables::TASK_COPIES).under(b"s").skipping_damaged();
@@ -41,8 +47,11 @@ pub(crate) struct CopyState {
     pub charged: Option<(Fence, u64)>,
     /// Whether this region has made a second copy of the large results.
     pub has_made_spare: bool,
-    /// At the origin: the time of expiry that the owner was warned of, in Unix ms.
-    pub warned_of_ms: Option<u64>,
+    /// The same for the large inputs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_copied_inputs: bool,
+    /// At the origin of a closed task: whether no provider has files any more that its runs left behind.
+    pub has_collected_left_behind: bool,
 }
 
 /// The checkpoints that a provider stores for one run. Often all three are the same.
@@ -90,14 +99,37 @@ impl TaskRecords {
         Ok(KEPT_UNTIL.get(&self.records, &task)?)
     }
 
-    /// When a task's results expire, if they are normally kept for `results_ms`. `None` before its end.
+    /// The earliest that a task's files expire, if they are normally kept for `results_ms`. `None` before its end.
     pub(crate) fn expiry_ms(&self, custody: &CustodyRecord, results_ms: u64) -> Result<Option<u64>, TaskRecordsError> {
         let Some(end) = &custody.end else { return Ok(None) };
         Ok(self.kept_until_ms(custody.task)?.max(Some(end.at.0.saturating_add(results_ms))))
     }
 
     pub(crate) fn has_expired(&self, custody: &CustodyRecord, results_ms: u64) -> Result<bool, TaskRecordsError> {
-        Ok(self.expiry_ms(custody, results_ms)?.is_some_and(|expiry_ms| expiry_ms <= now_ms()))
+        let is_due = self.expiry_ms(custody, results_ms)?.is_some_and(|expiry_ms| expiry_ms <= now_ms());
+        Ok(self.expired_at_ms(custody.task)?.is_some() || (is_due && !self.may_have_results(custody)?))
+    }
+
+    pub(crate) fn expired_at_ms(&self, task: TaskId) -> Result<Option<u64>, TaskRecordsError> {
+        Ok(EXPIRED.get(&self.records, &task)?)
+    }
+
+    /// Whether a task may have files that wait for their download. The others expire by their age alone.
+    pub(crate) fn may_have_results(&self, custody: &CustodyRecord) -> Result<bool, TaskRecordsError> {
+        Ok(!outputs_of(custody).is_empty()
+            || has_report(custody)
+            || custody.runs > 1
+            || self.checkpoints(custody.task)?.latest.is_some())
+    }
+
+    /// Whether `origin` had this task, and has removed it.
+    pub(crate) fn was_removed_by(&self, origin: MemberId, task: TaskId) -> Result<bool, TaskRecordsError> {
+        Ok(super::rows::TOMBSTONES.get(&self.records, &task)?.is_some_and(|custody| custody.origin == origin))
+    }
+
+    /// The origin of a run in this region.
+    pub(crate) fn origin_of_run(&self, run: Attempt) -> Result<Option<MemberId>, TaskRecordsError> {
+        Ok(self.lease(run)?.map(|lease| lease.origin))
     }
 
     /// The tasks and arrays whose owners keep their results beyond `now_ms`. Removes the others' rows. Blocking.
@@ -120,4 +152,4 @@ impl TaskRecords {
     }
 }
 
-node_storage::stored_tables!(json: COPIES, KEPT_UNTIL, RUN_SAVES, SCRUB);
+node_storage::stored_tables!(json: COPIES, EXPIRED, EXPIRY_BY_RECEIPTS, KEPT_UNTIL, RUN_SAVES, SCRUB);

@@ -83,6 +83,7 @@ impl TaskRecords {
         CHECKPOINTS.delete(batch, id);
         HISTORY.delete(batch, id);
         super::copies::COPIES.delete(batch, id);
+        super::copies::EXPIRED.delete(batch, id);
         super::usage::USAGE.delete(batch, id);
         super::usage::CHIP_POWER.delete(batch, id);
         delete_of_task(&EVENTS, batch, id, stored);

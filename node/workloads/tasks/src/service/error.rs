@@ -104,9 +104,9 @@ pub enum TaskError {
         lost_in: Option<String>,
     },
     /// The task ended so long ago that its logs and outputs were deleted.
-    #[error("the task's logs and outputs have expired: this node keeps them for {kept} after a task ends")]
+    #[error("the task's logs and outputs have expired: this node keeps them for {kept}")]
     Expired {
-        /// `artifacts.result_ttl_s`.
+        /// After the download, or with `artifacts.result_ttl_s` after the end.
         kept: cpi::units::DurationText,
     },
     /// The events asked for are no longer kept.

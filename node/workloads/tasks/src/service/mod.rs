@@ -8,6 +8,7 @@ pub mod arrivals;
 pub mod audit;
 mod carbon;
 mod classification;
+mod continuation;
 pub mod data;
 pub mod datasets;
 pub(crate) mod deferred;
@@ -109,8 +110,10 @@ pub struct TaskParts {
     pub store: ArtifactStore,
     /// Fetches the results of tasks that another custodian closed.
     pub arrivals: Arrivals,
-    /// How long results are kept after their task's end, in ms.
+    /// How long results are kept after their task's end and their download, in ms.
     pub results_ms: u64,
+    /// Without it, `results_ms` counts from the end alone.
+    pub keeps_unfetched: bool,
     /// Returns the current dictionary.
     pub dictionary: Arc<dyn Fn() -> Arc<Dictionary> + Send + Sync>,
     /// How long an idempotency key is remembered, in ms.

@@ -36,7 +36,7 @@ impl From<TaskError> for ApiError {
             }
             TaskError::KeyReused { .. } | TaskError::KeyOutlives { .. } => Self::new(Code::IdempotencyMismatch, detail),
             TaskError::Expired { .. } => Self::new(Code::NotFound, detail)
-                .hint("Run the task again. The region's operator can raise `artifacts.result_ttl_s`."),
+                .hint("Run the task again. `causeway result keep` keeps the files of a task longer."),
             TaskError::Key => Self::parameter("Idempotency-Key", detail),
             TaskError::Refused(reason) if reason.code == ReasonCode::QuotaExceeded => node_api::quotas::refusal(reason),
             // The general sentences of these two codes name causes that need not apply to a submission.

@@ -61,7 +61,7 @@ impl TaskService {
         Ok(view)
     }
 
-    /// Fails if a task ended longer ago than its results are kept. They may be stored a while longer.
+    /// Fails if all files of a task have expired. They may be stored a while longer.
     pub(crate) fn check_retention(&self, id: TaskId) -> Result<(), TaskError> {
         if self.read_model().records().has_expired(&self.find(id)?.custody, self.parts.results_ms)? {
             return Err(TaskError::Expired { kept: cpi::units::DurationText { ms: self.parts.results_ms } });

@@ -5,6 +5,7 @@ use super::{TaskError, TaskService};
 use crate::negotiation::TaskReadModel;
 use crate::records::TaskRecordsError;
 use crate::records::holdings::{CLEARED, DeletionMark, Mark, REMOVALS, Removal};
+use crate::table::metrics;
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -104,7 +105,14 @@ impl TaskService {
             let mut view = StoredTaskView::default();
             (view.id, view.short_id, view.name) = (task.id, task.short_id, task.name);
             (view.project, view.state, view.stored_bytes) = (task.project, task.state, stored_bytes);
-            viewer.in_project(&view.project).has(Permission::View).then_some(view)
+            if !viewer.in_project(&view.project).has(Permission::View) {
+                return None;
+            }
+
+            let expiry = self.expiry(id).unwrap_or_default();
+            view.expires_at = expiry.at;
+            view.unfetched = expiry.unfetched;
+            Some(view)
         };
         sizes.into_iter().rev().take_while(|(bytes, _)| *bytes > 0).filter_map(view).take(limit).collect()
     }
@@ -119,6 +127,7 @@ impl TaskService {
         }
         if !is_dry_run {
             self.parts.store.abandon_waiting(id).map_err(TaskError::Disk)?;
+            self.note_freed_space();
         }
         Ok(())
     }
@@ -150,13 +159,24 @@ impl TaskService {
         let is_own = |other| self.project_of(other) == project;
         let files = deletion.tasks.iter().map(|task| (*task, self.parts.store.artifacts_of(*task))).collect();
 
+        let ids: Vec<TaskId> = deletion.tasks.iter().copied().collect();
+        if !is_purge && !deletion.is_dry_run {
+            metrics::keep(self.read_model(), &self.parts.store, &ids).map_err(TaskError::from)?;
+        }
+
         let store = if is_purge { self.parts.store.purging() } else { self.parts.store.clone() };
         let deleted = uploads(self.read_model(), &store).delete(&deletion, project.as_deref(), is_own)?;
+        if is_purge && !deletion.is_dry_run {
+            metrics::erase(self.read_model().records(), &ids).map_err(TaskError::from)?;
+        }
 
         let mut members = BTreeSet::new();
         if let Some(project) = project.as_deref().filter(|_| !deletion.is_dry_run) {
             let options = DeletionMark { with_inputs: deletion.with_inputs, is_purge };
             members = self.record_deletion(id, project, &files, options).map_err(TaskError::from)?;
+        }
+        if !deletion.is_dry_run {
+            self.note_freed_space();
         }
         Ok((deleted, members))
     }

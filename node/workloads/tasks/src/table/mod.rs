@@ -12,7 +12,6 @@ pub use crate::routes::list::TableQuery;
 use crate::negotiation::TaskEntry;
 use crate::service::list::Search;
 use crate::service::{TaskError, TaskService};
-use consensus_base::time::Timestamp;
 use consensus_core::admission::TaskKind;
 use consensus_core::negotiation::{ChipNeed, Need, read_document};
 use cpi::ids::TaskId;
@@ -23,7 +22,7 @@ use node_api::page::{LIMIT_MAX, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::table::{TaskRow, TaskSums, TaskTable, add_cost};
 use node_api::tasks::{TaskQuery, TaskView};
-use node_api::time::{now_ms, rfc3339};
+use node_api::time::now_ms;
 use node_http::caller::Caller;
 use node_http::state::AppState;
 
@@ -190,6 +189,7 @@ impl TaskService {
             _ => None,
         };
 
+        let expiry = self.expiry(id).unwrap_or_default();
         Ok(TaskRow {
             chip_milli,
             chip_model: charged.chip_model.or(chip_model),
@@ -200,7 +200,8 @@ impl TaskService {
             parameters: parameters.unwrap_or_default(),
             metrics: readable.map(|entry| metrics::of_task(records, &self.parts.store, entry)).unwrap_or_default(),
             service,
-            results_expire_at: self.results_expiry_ms(id, entry.as_ref()).map(|ms| rfc3339(Timestamp(ms))),
+            results_expire_at: expiry.at,
+            unfetched: expiry.unfetched,
             task: view,
         })
     }
@@ -252,17 +253,5 @@ impl TaskService {
             None => milli_of(&Need::of(document, &(self.parts.dictionary)())),
         };
         (milli.saturating_mul(document.ranks.into()), model)
-    }
-
-    fn results_expiry_ms(&self, id: TaskId, entry: Option<&TaskEntry>) -> Option<u64> {
-        if self.parts.store.is_deleted(id) {
-            return None;
-        }
-        if let Some(entry) = entry {
-            return self.expiry_ms(entry).ok()?;
-        }
-
-        let usual_ms = self.deferred().end_of_parent(id)??.0.saturating_add(self.parts.results_ms);
-        self.read_model().records().kept_until_ms(id).ok()?.max(Some(usual_ms))
     }
 }

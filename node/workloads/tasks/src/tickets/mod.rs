@@ -127,7 +127,7 @@ impl Tickets {
     }
 
     fn principal(&self, claims: &Claims) -> String {
-        format!("{}@{}", claims.user, self.tasks.parts.members.region(claims.origin))
+        self.tasks.ticket_holder(&claims.user, claims.origin)
     }
 
     fn verify(&self, ticket: &str) -> Result<Claims, ApiError> {
@@ -179,6 +179,13 @@ impl Tickets {
         };
         self.verdicts.insert(ticket, is_valid);
         Ok(is_valid)
+    }
+}
+
+impl TaskService {
+    /// The name under which a user of `origin` calls this node with a ticket.
+    pub(crate) fn ticket_holder(&self, user: &str, origin: cpi::ids::MemberId) -> String {
+        format!("{user}@{}", self.parts.members.region(origin))
     }
 }
 

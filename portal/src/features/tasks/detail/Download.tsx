@@ -23,7 +23,8 @@ interface DownloadProps {
 async function save({ digest, fileName, prepare }: DownloadProps): Promise<void> {
   if (prepare) await whenFetched(prepare);
   const url = `/v1/artifacts/${encodeURIComponent(digest)}`;
-  await (await send(url)).body?.cancel();
+  // This request must not count as the download.
+  await (await send(url, { headers: { Prefer: 'explicit-receipt' } })).body?.cancel();
   Object.assign(document.createElement('a'), { href: url, download: fileName }).click();
 }
 

@@ -25,9 +25,15 @@ import { Outputs } from './Outputs';
 import { Reports } from './Reports';
 import { Timeline, useEvents } from './Timeline';
 
+function expiryText(row?: { results_expire_at?: string | null; unfetched?: string[] }): string | undefined {
+  if (row?.results_expire_at) return dateTime(row.results_expire_at);
+  return row?.unfetched?.length ? t.afterDownload : undefined;
+}
+
 const t = texts({
   metrics: ['Metrics', '指标'],
   expire: ['Results expire', '结果过期时间'],
+  afterDownload: ['Not before their download', '下载之前不会过期'],
   commit: ['Commit', '代码版本'],
   notPlaced: ['Not placed', '未调度'],
   wait: ['Wait', '等待时间'],
@@ -196,7 +202,7 @@ export function About({ task }: { task: Task }): ReactNode {
           [t.submitted, dateTime(task.submitted_at)],
           [t.started, task.started_at && dateTime(task.started_at)],
           [t.ended, task.ended_at && dateTime(task.ended_at)],
-          [t.expire, row?.results_expire_at && dateTime(row.results_expire_at)],
+          [t.expire, expiryText(row)],
           [t.commit, row?.git_commit && <code title={row.git_commit}>{commitText(row.git_commit)}</code>],
           [t.origin, task.origin],
           [t.serverClass, place?.class],

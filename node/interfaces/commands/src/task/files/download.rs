@@ -21,10 +21,11 @@ use cpi::reason::ReasonCode;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use indicatif::ProgressBar;
+use node_api::artifacts::{DIGESTS_MAX, DigestList};
 use node_api::page::Page;
 use node_api::tasks::{ArtifactView, TaskView};
 use reqwest::Method;
-use std::io::{self, Read, Seek as _, Write as _};
+use std::io::{self, IsTerminal as _, Read, Seek as _, Write as _};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
@@ -232,7 +233,20 @@ async fn print_whole(client: &Client, item: &ArtifactView) -> Result<(), CliErro
         Err(error @ (CliError::Connect { .. } | CliError::TimedOut { .. })) => {
             Err(CliError::failed(Exit::Unavailable, &error))
         }
+        // Reading it on the screen leaves no copy.
+        Ok(()) if !io::stdout().is_terminal() => {
+            report_received(client, std::slice::from_ref(&item.digest)).await;
+            Ok(())
+        }
         printed => ignore_closed_pipe(printed),
+    }
+}
+
+/// Lets the node start the expiry of results that were saved whole. If that fails, it only keeps them longer.
+async fn report_received(client: &Client, digests: &[String]) {
+    for digests in digests.chunks(DIGESTS_MAX) {
+        let request = Extra::json(&DigestList { digests: digests.to_vec() });
+        let _ = client.call(Method::POST, "/v1/artifacts:received", request).await;
     }
 }
 
@@ -274,6 +288,7 @@ async fn save_all(
     let names = Arc::new(Mutex::new(Names::of_folder(folder)));
 
     let mut saved = Vec::new();
+    let mut received = Vec::new();
     let mut failure = None;
     for item in items {
         let job = Save {
@@ -288,6 +303,7 @@ async fn save_all(
             Ok(Some(line)) => {
                 bar.suspend(|| output.detail(&line));
                 saved.push(line);
+                received.extend(only.is_none().then(|| item.digest.clone()));
             }
             // The caller may try another custodian.
             Err(error @ (CliError::Connect { .. } | CliError::TimedOut { .. })) => return Err(error),
@@ -299,6 +315,7 @@ async fn save_all(
         }
     }
 
+    report_received(client, &received).await;
     if output.is_concise() && !saved.is_empty() {
         bar.suspend(|| output.say(download_summary(&saved)));
     }
@@ -481,7 +498,7 @@ async fn receive<T: Send + 'static>(
     consume: impl FnOnce(&mut dyn Read) -> Result<T, CliError> + Send + 'static,
 ) -> Result<T, CliError> {
     if item.expired {
-        let why = "was deleted or has expired (`artifacts.result_ttl_s` after the task's end); run the task again";
+        let why = "was deleted or has expired; run the task again";
         return Err(CliError::Failed { message: format!("output {:?} {why}", shown_name(item)), exit: Exit::NotFound });
     }
     let digest = item.digest.parse().map_err(|error| anyhow!("the node returned an invalid digest: {error}"))?;

@@ -99,7 +99,7 @@ impl Node {
 #[tokio::test(start_paused = true)]
 async fn a_start_fetches_the_missing_results_that_are_due_and_then_rests() {
     let tasks = [closed(1, 1, 0), closed(2, COPIED_BYTES_MAX + 1, 0), closed(3, 1, RESULTS_MS), closed(LOST, 1, 0)];
-    for (me, expected) in [(ORIGIN, vec![1, 2]), (CUSTODIAN, vec![1]), (MemberId(4), vec![])] {
+    for (me, expected) in [(ORIGIN, vec![1, 2, 3]), (CUSTODIAN, vec![1, 3]), (MemberId(4), vec![])] {
         let node = Node::start(me, &tasks, &[ORIGIN, CUSTODIAN, THIRD]);
         assert_eq!(node.stored_an_hour_later().await, expected, "{me}");
         let calls = *node.peers.calls.lock().unwrap();

@@ -248,7 +248,13 @@ async fn retention_unpins_files_first_and_removes_the_task_later() {
     let content = store.put_bytes(Bytes::from_static(b"an input")).await.unwrap().digest;
     store.pin(PinOwner::Task(id), [content], []).unwrap();
 
-    let retention = TaskRetention { results_ms: 1_000_000, tasks_ms: 2_000_000, tasks_max: 10, keys_ms: 1_000_000 };
+    let retention = TaskRetention {
+        results_ms: 1_000_000,
+        keeps_unfetched: true,
+        tasks_ms: 2_000_000,
+        tasks_max: 10,
+        keys_ms: 1_000_000,
+    };
     let at = |ms: u64| sweep(&read_model, &store, retention, ended_at + ms).unwrap();
     assert_eq!(at(999_000), Swept::default());
     crate::records::copies::KEPT_UNTIL
@@ -307,7 +313,8 @@ fn copies_of_other_origins_have_a_limit_of_their_own() {
         read_model.show(vec![first(Arc::new(record)), Record::Custody(Arc::new(custody))]);
     }
     let store = node_artifacts::ArtifactStore::open(dir.path().join("a"), &dir.path().join("a.key"), 0).unwrap();
-    let retention = TaskRetention { results_ms: u64::MAX, tasks_ms: u64::MAX, tasks_max: 2, keys_ms: 0 };
+    let retention =
+        TaskRetention { results_ms: u64::MAX, keeps_unfetched: true, tasks_ms: u64::MAX, tasks_max: 2, keys_ms: 0 };
     assert_eq!(sweep(&read_model, &store, retention, 1).unwrap().removed, 3);
     let left: Vec<u64> = (1..=7).filter(|n| read_model.task(submission(*n).task).unwrap().is_some()).collect();
     assert_eq!(left, [1, 2, 6, 7]);
@@ -365,7 +372,12 @@ fn an_element_with_outputs_is_kept_until_the_results_of_its_array_expire() {
     };
     read_model.show(vec![Record::Task(Arc::new(record)), Record::Custody(Arc::new(custody))]);
     let store = node_artifacts::ArtifactStore::open(dir.path().join("a"), &dir.path().join("a.key"), 0).unwrap();
-    let retention = TaskRetention { results_ms: 1_000, tasks_ms: 2_000, tasks_max: 10, keys_ms: 0 };
+    store.pin(node_artifacts::PinOwner::Task(task), [digest], []).unwrap();
+    let retention =
+        TaskRetention { results_ms: 1_000, keeps_unfetched: false, tasks_ms: 2_000, tasks_max: 10, keys_ms: 0 };
+    let by_default = TaskRetention { keeps_unfetched: true, tasks_max: 0, ..retention };
+    assert_eq!(sweep(&read_model, &store, by_default, 11_000).unwrap().removed, 0, "nobody has fetched the output");
+
     let removed = [10_999, 11_000].map(|now| sweep(&read_model, &store, retention, now).unwrap().removed);
     assert_eq!(removed, [0, 1]);
 }

@@ -80,6 +80,7 @@ impl TaskService {
             // Any index serves to compare the names.
             variables = variables.with_array(id).with_index(u32::MAX);
         }
+        let variables = variables.continuing(self.continued_job(id)?);
         other.expand_paths(&variables);
         let declared: BTreeSet<&str> = other.outputs.iter().map(|output| output.path.trim_end_matches('/')).collect();
         let is_missing = |name: &String| match name.is_empty() {
@@ -181,8 +182,8 @@ impl TaskService {
                 Err(TaskError::NotFound { .. }) if is_optional => continue,
                 arrived => arrived?,
             }
-            let wanted =
-                PathVariables::of(&stored_document(&self.document(task)?)?).with_task(task).expand_path(&input.output);
+            let variables = PathVariables::of(&stored_document(&self.document(task)?)?).with_task(task);
+            let wanted = variables.continuing(self.continued_job(task)?).expand_path(&input.output);
             for output in self.get(task)?.artifacts {
                 let ArtifactView { path, digest, archive_of, unpack_into, executable, .. } = output;
                 if !input.output.is_empty() && !is_same(archive_of.as_ref().unwrap_or(&path), &wanted) {
@@ -202,7 +203,6 @@ impl TaskService {
                     stored.ok_or_else(|| lost(format!("output {path:?} of task {task} is no longer kept")))?;
                 let kind = if unpack_into.is_some() { PartKind::Archive } else { PartKind::File { executable } };
                 let path = if is_single { ".".to_owned() } else { join(&folder, &unpack_into.unwrap_or(path)) };
-                node_artifacts::downloads::note(self.read_model().records().records(), &digest);
                 parts.push(Part { path, digest, size_bytes, kind });
             }
         }

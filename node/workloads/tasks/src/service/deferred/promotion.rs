@@ -12,6 +12,7 @@ use cpi::task::TaskDocument;
 use cpi::task::job::{DATASET_SCHEME, DatasetRef, TaskInput};
 use node_api::access::Owner;
 use node_api::places::Restrictions;
+use node_artifacts::downloads::Receipt;
 use node_artifacts::names::DOWNLOAD_WAIT;
 use node_artifacts::reads;
 use tokio::sync::{Mutex, MutexGuard};
@@ -80,6 +81,18 @@ impl TaskService {
             classifications,
             copies,
         })
+    }
+
+    /// Records that the outputs which [`Self::result_folder`] described have become a dataset, and so may expire.
+    pub async fn note_promoted(&self, id: TaskId, output: &str) -> Result<(), TaskError> {
+        let input = TaskInput { path: "from".to_owned(), task: id.to_string(), output: output.to_owned() };
+        let digests: Vec<_> = self.parts_of(id, &input, false).await?.iter().map(|part| part.digest).collect();
+
+        let principal = self.get(id)?.principal;
+        let receipt =
+            Receipt { user: Owner::parse(&principal).user, ticket_task: None, at_ms: node_api::time::now_ms() };
+        let noted = self.parts.store.note_received(self.read_model().records().records(), &digests, receipt).await;
+        Ok(noted.map_err(crate::records::TaskRecordsError::from)?)
     }
 
     /// The task that an input names, and the dataset that the input becomes.

@@ -4,7 +4,7 @@ use super::receiver::{CACHED_MAX, CAN_PURGE, REMOVE, RemovalRequest};
 use crate::checkpoints::position;
 use crate::copies::{RepairError, Subject};
 use crate::negotiation::TaskEntry;
-use crate::negotiation::copies::inputs_to_copy;
+use crate::negotiation::copies::uploaded_inputs;
 use crate::places::Policy;
 use crate::records::holdings::{CLEARED, REMOVALS, Removal};
 use crate::service::TaskService;
@@ -178,14 +178,14 @@ impl TaskService {
             files.extend(outcome.outputs.iter().chain(&outcome.logs).map(|file| file.digest));
         }
         if task.custody.is_seated(from) {
-            files.extend(inputs_to_copy(&task.record).into_iter().flatten().map(|file| file.digest));
+            files.extend(uploaded_inputs(&task.record).into_iter().flatten().map(|file| file.digest));
         }
         files.retain(|digest| !((store.names(id, digest) && store.has(digest)) || store.is_discarded(id, digest)));
         if !files.is_empty() {
             self.read_model().repairs().request(Subject::Task(id));
         }
 
-        if let Some(latest) = records.checkpoints(id)?.latest {
+        if let Some(latest) = records.checkpoints(id)?.latest.filter(|latest| !store.is_discarded(id, &latest.digest)) {
             let checkpoints = self.checkpoints()?;
             let kept = checkpoints.kept(id).map_err(io::Error::other)?;
             if !kept.into_iter().any(|checkpoint| position(checkpoint) >= position(latest)) {
