@@ -30,6 +30,7 @@ fn request(number: u64) -> RunRequest {
         lease_ttl_ms: 60_000,
         freeze_on_lapse: true,
         role: RunRole::Batch,
+        first_task: None,
     }
 }
 

@@ -26,10 +26,10 @@ use crate::role::RunRole;
 use crate::ticket::RunnerTicket;
 use crate::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeRequest};
 use async_trait::async_trait;
-use cpi::ids::ContentDigest;
+use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, PoolSpec, Quantity};
-use cpi::task::job::JobFeatures;
+use cpi::task::job::{CURRENT_TASK_VARIABLE, JobFeatures, TASK_VARIABLE};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -53,7 +53,7 @@ pub struct RunRequest {
     pub command: Vec<String>,
     /// Container image, if any.
     pub image: Option<String>,
-    /// Environment; the backend adds `CAUSEWAY_TASK`, `CAUSEWAY_FENCE` and `CAUSEWAY_CHIPS`.
+    /// Environment; the backend adds [`Self::own_variables`].
     pub env: BTreeMap<String, String>,
     /// Files to put into the run's folder.
     pub inputs: Vec<RunInput>,
@@ -71,6 +71,27 @@ pub struct RunRequest {
     /// What the run is for.
     #[serde(default)]
     pub role: RunRole,
+    /// The first task of the job, if the run's task continues one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_task: Option<TaskId>,
+}
+
+impl RunRequest {
+    /// The id that all runs of the job have. Two of them may run at once, so only `key` identifies a run and its files.
+    pub fn job_id(&self) -> TaskId {
+        self.first_task.unwrap_or(self.key.task)
+    }
+
+    /// The variables that every backend adds to `env`.
+    pub fn own_variables(&self) -> [(String, String); 4] {
+        [
+            (TASK_VARIABLE, self.job_id().to_string()),
+            (CURRENT_TASK_VARIABLE, self.key.task.to_string()),
+            ("CAUSEWAY_FENCE", self.key.fence.to_string()),
+            ("CAUSEWAY_CHIPS", chips(self.need.chip_milli)),
+        ]
+        .map(|(name, value)| (name.to_owned(), value))
+    }
 }
 
 /// Default for stored requests that have no `ranks` field.

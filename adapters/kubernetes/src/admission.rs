@@ -105,6 +105,7 @@ fn test_pod(inner: &Inner, pool: &str) -> Result<Value, AdapterError> {
         lease_ttl_ms: 60_000,
         freeze_on_lapse: false,
         role: RunRole::Batch,
+        first_task: None,
     };
     let none = String::new;
     let ticket = RunnerTicket { run: none(), url: none(), token: none(), ca_pem: none(), linger_ms: 0 };

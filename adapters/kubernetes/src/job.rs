@@ -5,7 +5,7 @@ use crate::devices::Unit;
 use crate::inventory::Class;
 use crate::placement::Placement;
 use crate::{pod, tag, volumes};
-use adapter_contract::contract::{AdapterError, RunRequest, chips, has_servers, on_one_server};
+use adapter_contract::contract::{AdapterError, RunRequest, has_servers, on_one_server};
 use adapter_contract::resources::ReserveRequest;
 use adapter_contract::ticket::{GATHER_MS, RANK_VARIABLE, RunnerTicket, VOLUMES_VARIABLE};
 use adapter_rules::{Direction, Rules};
@@ -150,9 +150,7 @@ fn environment(request: &RunRequest, context: &JobContext<'_>) -> Result<BTreeMa
         return Err(AdapterError::fatal(ReasonCode::InvalidTask, why));
     }
     env.extend(context.pool.fabric.job_variables());
-    env.insert("CAUSEWAY_TASK".to_owned(), request.key.task.to_string());
-    env.insert("CAUSEWAY_FENCE".to_owned(), request.key.fence.to_string());
-    env.insert("CAUSEWAY_CHIPS".to_owned(), chips(request.need.chip_milli));
+    env.extend(request.own_variables());
     if request.ranks > 1 {
         env.insert(RANK_VARIABLE.to_owned(), INDEX.to_owned());
     }

@@ -52,7 +52,7 @@ fn home_of(container: &Value, request: &RunRequest) -> Option<String> {
     let parent = stated.map_or(Some("/tmp"), |variable| variable["value"].as_str())?;
 
     let is_literal = parent.starts_with('/') && !parent.contains(['$', ':']);
-    is_literal.then(|| format!("{}/causeway-{}/work", parent.trim_end_matches('/'), request.key.task))
+    is_literal.then(|| format!("{}/causeway-{}/work", parent.trim_end_matches('/'), request.job_id()))
 }
 
 /// Gives a run a passwd entry that names its home. ssh finds `~/.ssh` by that entry, and not by `HOME`.

@@ -233,6 +233,9 @@ pub struct SubmitRequest {
     /// A plugin may ignore it. Absent if the node is 0.5.0 or earlier.
     #[prost(message, optional, tag = "16")]
     pub role: ::core::option::Option<RunRole>,
+    /// The id of the job's first task, if this task continues one. It is then the value of CAUSEWAY_TASK.
+    #[prost(string, optional, tag = "17")]
+    pub first_task: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// What a run is for.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2652,6 +2655,15 @@ pub struct RankCheckpoint {
     /// Its command has ended, so this is final.
     #[prost(bool, tag = "4")]
     pub has_ended: bool,
+    /// How many of its checkpoints it packed only because its outputs had changed.
+    #[prost(uint64, tag = "5")]
+    pub extra_parts: u64,
+    /// When the save in its latest checkpoint ended, in Unix ms on its server; 0 if unknown.
+    #[prost(uint64, tag = "6")]
+    pub saved_at_ms: u64,
+    /// Its latest checkpoint has all that it wrote to its outputs before this time. Absent if there is nothing to wait for.
+    #[prost(uint64, optional, tag = "7")]
+    pub outputs_until_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BarrierRequest {

@@ -284,6 +284,7 @@ pub(super) fn request_for_test() -> RunRequest {
         lease_ttl_ms: 1,
         freeze_on_lapse: false,
         role: adapter_contract::role::RunRole::Batch,
+        first_task: None,
     }
 }
 

@@ -6,6 +6,7 @@ mod datasets;
 mod environment;
 mod features;
 mod flexibility;
+mod identity;
 mod json;
 mod models;
 mod notify;
@@ -20,6 +21,7 @@ pub use environment::{
 };
 pub use features::JobFeatures;
 pub use flexibility::{CapacityKind, ParseStartError, StartTime};
+pub use identity::{CURRENT_TASK_VARIABLE, JobId, TASK_VARIABLE};
 pub(super) use json::{InputKind, is_upload};
 pub use models::{Hub, ModelInput, ModelSource};
 pub use notify::{Notification, NotifyEvent};

@@ -2,7 +2,7 @@
 
 use cpi::dictionary::Dictionary;
 use cpi::ids::TaskId;
-use cpi::task::job::PathVariables;
+use cpi::task::job::{JobId, PathVariables};
 use cpi::task::{Format, TaskDocument, parse_task, path_warnings, validate_task};
 
 fn task(fields: &str) -> TaskDocument {
@@ -28,6 +28,23 @@ fn known_variables_are_replaced_in_every_path() {
         document.expand_paths(&PathVariables::of(&document).with_task(id).with_index(3));
         assert_eq!(document, with(expected));
     }
+}
+
+#[test]
+fn a_continuation_has_the_paths_of_its_job_and_its_own_destinations() {
+    let with = |path: &str, to: &str| {
+        task(&format!("outputs: [{{ path: '{path}', to: 's3://b/{to}' }}]\ncheckpoint: 'c/{path}'"))
+    };
+    let (first, own) = (TaskId([1; 16]), TaskId([2; 16]));
+    let job = Some(JobId { task: first, array: None });
+    let written = with("${CAUSEWAY_TASK}", "${CAUSEWAY_TASK}");
+
+    let mut document = written.clone();
+    document.expand_paths_in_job(&PathVariables::of(&written).with_task(own), job);
+    assert_eq!(document, with(&first.to_string(), &own.to_string()));
+
+    document.restore_task_variable(own, job);
+    assert_eq!(document, written);
 }
 
 #[test]

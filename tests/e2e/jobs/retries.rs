@@ -64,3 +64,78 @@ pub(super) async fn retries_and_resumed_tasks_start_from_a_kept_checkpoint(ring:
     ring.wait_for(0, &path, warns).await;
     ok(ring, 0, &format!("task cancel {idle} --yes --wait"));
 }
+
+/// Runs a command that submits or retries a task, and returns that task once it has ended.
+async fn run_to_end(ring: &Ring, command: &str) -> (String, Value) {
+    let id = ok(ring, 0, &format!("{command} -q -o name")).trim().to_owned();
+    let task = ended(&ring.client(0).unwrap(), &id, WAIT_TIMEOUT).await.unwrap();
+    (id, task)
+}
+
+fn write(ring: &Ring, task: &Value) {
+    let file = format!("{}.json", task["name"].as_str().unwrap());
+    std::fs::write(ring.folder().join(file), task.to_string()).unwrap();
+}
+
+pub(super) async fn continuations_are_further_runs_of_the_same_job(ring: &Ring) {
+    let script = "d=state/$CAUSEWAY_TASK/$CAUSEWAY_ARRAY_ID; mkdir -p $d; echo x >> $d/n; \
+                  echo $(wc -l < $d/n) $CAUSEWAY_TASK $CAUSEWAY_CURRENT_TASK; exit 1";
+    let mut single = document("same-job", script, 1);
+    single["checkpoint"]["path"] = json!("state/$CAUSEWAY_TASK");
+    let mut sweep = single.clone();
+    (sweep["name"], sweep["array"]) = (json!("same-sweep"), json!("0-1"));
+    write(ring, &single);
+    write(ring, &sweep);
+    let log = |id: &str| ok(ring, 0, &format!("task logs {id}"));
+
+    let (first, _) = run_to_end(ring, "task run same-job.json").await;
+    let mut last = first.clone();
+    for (runs, command) in (2..).zip(["task retry", "task run same-job.json --resume", "task retry"]) {
+        last = run_to_end(ring, &format!("{command} {last}")).await.0;
+        assert_eq!(log(&last), format!("{runs} {first} {last}\n"), "{command}");
+    }
+    let (fresh, _) = run_to_end(ring, &format!("task retry {last} --fresh")).await;
+    assert_eq!(log(&fresh), format!("1 {fresh} {fresh}\n"));
+
+    let (array, _) = run_to_end(ring, "task run same-sweep.json").await;
+    let element = log(&format!("{array}.1")).split(' ').nth(1).unwrap().to_owned();
+    ok(ring, 0, &format!("task retry {array}"));
+    ended(&ring.client(0).unwrap(), &array, WAIT_TIMEOUT).await.unwrap();
+    let (resumed, _) = run_to_end(ring, &format!("task run same-sweep.json --resume {array}")).await;
+    let said = log(&format!("{resumed}.1"));
+    assert!(said.starts_with(&format!("3 {element} ")), "{said}");
+
+    // Nothing is saved here.
+    for (mut task, name) in [(single, "unsaved-job"), (sweep, "unsaved-sweep")] {
+        (task["name"], task["command"]) = (json!(name), json!(["false"]));
+        write(ring, &task);
+        let (id, _) = run_to_end(ring, &format!("task run {name}.json")).await;
+
+        let refusal = ring.client(0).unwrap().post(&format!("/v1/tasks?resume={id}"), task).await.unwrap_err();
+        assert!(refusal.to_string().contains("checkpoint to resume from"), "{name}: {refusal}");
+    }
+}
+
+pub(super) async fn a_job_that_has_saved_never_starts_over_and_keeps_what_its_run_began_with(ring: &Ring) {
+    write(ring, &document("saved-once", "mkdir state; echo good > state/n", 1));
+    let (first, _) = run_to_end(ring, "task run saved-once.json").await;
+
+    write(ring, &document("cannot-load", "[ ! -e state/n ]", 3));
+    let (_, task) = run_to_end(ring, &format!("task run cannot-load.json --resume {first}")).await;
+    assert_eq!(task["state"], "failed");
+
+    write(
+        ring,
+        &document("forgetful", "for n in $(seq 300); do echo $n > state/new; mv state/new state/n; sleep 2; done", 1),
+    );
+    let id = ok(ring, 0, &format!("task run forgetful.json --resume {first} -q -o name")).trim().to_owned();
+    let has_saved_often =
+        |list: &Value| list["items"][0]["sequence"].as_u64() > Some(5) && list["items"][3].is_object();
+    ring.wait_for(0, &format!("/v1/tasks/{id}/checkpoints"), has_saved_often).await;
+    ok(ring, 0, &format!("task cancel {id} --yes --wait"));
+
+    let kept = ok(ring, 0, &format!("task checkpoint {id} --list -o name"));
+    let [_, _, _, start] = kept.lines().collect::<Vec<_>>()[..] else { panic!("{kept}") };
+    ok(ring, 0, &format!("task checkpoint {id} --at {start} --output start"));
+    assert_eq!(std::fs::read_to_string(ring.folder().join("start/n")).unwrap(), "good\n");
+}

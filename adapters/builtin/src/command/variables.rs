@@ -2,7 +2,7 @@
 
 use super::port::Port;
 use super::{devices, fabric};
-use adapter_contract::contract::{RunRequest, chips};
+use adapter_contract::contract::RunRequest;
 use adapter_contract::gang::{FIRST_ADDRESS_VARIABLE, RANK_VARIABLE, RANKS_VARIABLE};
 use adapter_machine::Links;
 use std::collections::BTreeMap;
@@ -21,14 +21,9 @@ const FOLDERS: [&str; 3] = ["HOME", "PWD", "TMPDIR"];
 const GROWTH_BYTES_MAX: usize = 32 << 10;
 
 /// The variables that describe the run. A task cannot replace them.
-pub fn reserved(request: &RunRequest) -> [(String, String); 4] {
-    [
-        ("CAUSEWAY_TASK", request.key.task.to_string()),
-        ("CAUSEWAY_FENCE", request.key.fence.to_string()),
-        (CHIPS, chips(request.need.chip_milli)),
-        (CPUS, (request.need.cpu_milli / 1000).max(1).to_string()),
-    ]
-    .map(|(name, value)| (name.to_owned(), value))
+pub fn reserved(request: &RunRequest) -> [(String, String); 5] {
+    let [job, task, fence, chips] = request.own_variables();
+    [job, task, fence, chips, (CPUS.to_owned(), (request.need.cpu_milli / 1000).max(1).to_string())]
 }
 
 /// Adds the task's `env`. Values are literal, except for a leading `$HOME/`, `$PWD/` or `$TMPDIR/`, and for all

@@ -3,6 +3,7 @@
 use super::group::RunGroup;
 use super::memory::Resident;
 use adapter_contract::contract::RunKey;
+use cpi::task::job::{CURRENT_TASK_VARIABLE, TASK_VARIABLE};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::{BTreeMap, BTreeSet};
@@ -186,15 +187,15 @@ fn children(of: i32) -> Option<Vec<i32>> {
 
 fn marked(key: &RunKey) -> Vec<i32> {
     let (task, fence) = (key.task.to_string(), key.fence.to_string());
-    let carries = |process: &procfs::process::Process, name: &str, wanted: &str| {
-        process
-            .environ()
-            .is_ok_and(|environ| environ.get(std::ffi::OsStr::new(name)).is_some_and(|value| value == wanted))
+    let is_marked = |process: &procfs::process::Process| {
+        let Ok(environ) = process.environ() else { return false };
+        let value = |name: &str| environ.get(std::ffi::OsStr::new(name))?.to_str();
+
+        // The tasks of a job share `CAUSEWAY_TASK`. The runs of a 0.5.0 supervisor have only that.
+        let own_task = value(CURRENT_TASK_VARIABLE).or_else(|| value(TASK_VARIABLE));
+        own_task == Some(task.as_str()) && value("CAUSEWAY_FENCE") == Some(fence.as_str())
     };
-    stats()
-        .filter(|(process, _)| carries(process, "CAUSEWAY_TASK", &task) && carries(process, "CAUSEWAY_FENCE", &fence))
-        .map(|(_, stat)| stat.pid)
-        .collect()
+    stats().filter(|(process, _)| is_marked(process)).map(|(_, stat)| stat.pid).collect()
 }
 
 #[cfg(test)]

@@ -335,6 +335,7 @@ impl<'a> Suite<'a> {
             lease_ttl_ms: 60_000,
             freeze_on_lapse: true,
             role: RunRole::Batch,
+            first_task: None,
         }
     }
 }

@@ -32,6 +32,7 @@ fn request(chip_milli: u64) -> RunRequest {
         lease_ttl_ms: 1,
         freeze_on_lapse: true,
         role: RunRole::Batch,
+        first_task: None,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Causeway's side of the rules: the documents that requests are built from and that responses are converted to.
 
 use crate::southbound::tag_of;
-use adapter_contract::contract::{AdapterError, OutputFound, RunEnd, RunOutput, RunRequest, RunState, Usage, chips};
+use adapter_contract::contract::{AdapterError, OutputFound, RunEnd, RunOutput, RunRequest, RunState, Usage};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{ChipModel, Quantity};
 use data_encoding::BASE64;
@@ -53,9 +53,7 @@ pub(super) async fn submission(
     let outputs = run.outputs.iter().map(|output| json!({ "path": output.path, "optional": output.optional }));
     let (need, chip) = need(&run.need, chip);
     let mut env = run.env.clone();
-    env.insert("CAUSEWAY_TASK".to_owned(), run.key.task.to_string());
-    env.insert("CAUSEWAY_FENCE".to_owned(), run.key.fence.to_string());
-    env.insert("CAUSEWAY_CHIPS".to_owned(), chips(run.need.chip_milli));
+    env.extend(run.own_variables());
     Ok(json!({
         "tag": tag_of(run.key),
         "task": run.key.task.to_string(),

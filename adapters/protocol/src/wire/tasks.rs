@@ -77,6 +77,7 @@ impl From<RunRequest> for proto::SubmitRequest {
             volumes: run.volumes.into_iter().map(volume).collect(),
             ranks: run.ranks,
             role: Some(role),
+            first_task: run.first_task.map(|task| task.to_string()),
         }
     }
 }
@@ -125,6 +126,8 @@ impl TryFrom<proto::SubmitRequest> for RunRequest {
 
         let mut env = run.env;
         let role = read_role(run.role, &mut env);
+        let first_task = run.first_task.map(|task| task.parse()).transpose();
+        let first_task = first_task.map_err(|_| WireError::new("first_task", "26 characters of Crockford base32"))?;
 
         Ok(Self {
             key: required("key", run.key)?.try_into()?,
@@ -145,6 +148,7 @@ impl TryFrom<proto::SubmitRequest> for RunRequest {
             lease_ttl_ms: run.lease_ttl_ms,
             freeze_on_lapse: run.freeze_on_lapse,
             role,
+            first_task,
         })
     }
 }

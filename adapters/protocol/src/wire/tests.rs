@@ -32,6 +32,7 @@ fn request() -> RunRequest {
         lease_ttl_ms: 1,
         freeze_on_lapse: true,
         role: RunRole::Batch,
+        first_task: Some(TaskId([9; 16])),
     }
 }
 

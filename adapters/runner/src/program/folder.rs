@@ -1,7 +1,11 @@
 //! The runner's folder, and the short path by which the command reaches its temporary folder.
 //!
-//! Programs store absolute paths in checkpoints and homes, so the folder has the same name at every start of a task or
-//! workspace. If another runner has that name, as on a shared file system, the folder gets one of its own.
+//! Programs store absolute paths in checkpoints and homes, so the folder has the same name in every run of a job or
+//! workspace. It always starts empty, so whoever names another's job gets none of its files.
+//!
+//! On a shared file system, another rank or another continuation of the job may have that name. The runner then works in
+//! a folder of its own and mounts that over the name, which only its own processes see. It leaves a *guest file* in the
+//! covered folder, which keeps that mount point from being removed. A runner that cannot mount uses another name.
 
 use super::Setting;
 use crate::proto;
@@ -9,6 +13,7 @@ use adapter_contract::ticket::DIR_VARIABLE;
 use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::TASK_VARIABLE;
 use std::fs::{DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
@@ -20,14 +25,30 @@ const LINK_PARENTS: [&str; 3] = ["/tmp", "/dev/shm", "/var/tmp"];
 const LOCK_FILE: &str = "runner.lock";
 /// A file in the folder that names its run.
 const RUN_FILE: &str = "runner.run";
+/// Begins the name of a guest file. The name of the guest's own folder follows.
+const GUEST_PREFIX: &str = "runner.guest.";
+
+/// How a runner has the name that all runs of its job use.
+pub(super) enum StableFolder {
+    /// It has created the folder.
+    Created(PathBuf),
+    /// It has mounted its own folder there.
+    Mounted(PathBuf),
+}
+
+impl StableFolder {
+    pub fn path(&self) -> &Path {
+        let (Self::Created(path) | Self::Mounted(path)) = self;
+        path
+    }
+}
 
 /// Creates the folder and its subfolder `work`, and returns the latter. A failure is the provider's.
 pub(super) fn create(setting: &Setting, order: &proto::Order) -> Result<PathBuf, Reason> {
     let parent = setting.own_folder.parent().unwrap_or(&setting.own_folder);
     setting.stable_folder.get_or_init(|| {
         let _ = DirBuilder::new().recursive(true).mode(0o700).create(parent);
-        let mut folders = stable_names(setting, order).into_iter().map(|name| parent.join(name));
-        folders.find(|folder| take(folder, &setting.host))
+        stable_names(setting, order).into_iter().find_map(|name| acquire(setting, parent.join(name)))
     });
 
     let work = setting.folder().join("work");
@@ -52,15 +73,76 @@ pub(super) fn create(setting: &Setting, order: &proto::Order) -> Result<PathBuf,
 }
 
 /// The names to try. Each start of a workspace is a new task, but has the same home, which is its first volume.
-/// The Kubernetes plugin writes a task's first name into its pod's passwd entry.
+/// The Kubernetes plugin writes a job's first name into its pod's passwd entry.
 fn stable_names(setting: &Setting, order: &proto::Order) -> Vec<String> {
     let volumes = order.env.get(VOLUME_IDS_VARIABLE).filter(|_| order.env.contains_key(HOME_VARIABLE));
     let home = volumes.and_then(|ids| ids.split(',').next()?.parse::<TaskId>().ok());
-    let task = adapter_contract::run_key::key_of(&setting.run).map(|key| key.task);
+    let job = order.env.get(TASK_VARIABLE).and_then(|id| id.parse().ok());
 
-    let Some(id) = home.or(task) else { return Vec::new() };
+    let Some(id) = home.or(job) else { return Vec::new() };
     let of_rank = setting.rank.map(|rank| format!("causeway-{id}.{rank}"));
     std::iter::once(format!("causeway-{id}")).chain(of_rank).collect()
+}
+
+fn acquire(setting: &Setting, folder: PathBuf) -> Option<StableFolder> {
+    // The runner that has the name may give it up between the two steps.
+    for _ in 0..2 {
+        if take(&folder, &setting.host) {
+            return Some(StableFolder::Created(folder));
+        }
+        if cover(setting, &folder).is_ok() {
+            return Some(StableFolder::Mounted(folder));
+        }
+    }
+    None
+}
+
+/// Mounts the runner's own folder over `folder`, which is another runner's.
+fn cover(setting: &Setting, folder: &Path) -> io::Result<()> {
+    let mounts = setting.mounts.as_ref().filter(|_| is_own_folder(folder)).ok_or(io::ErrorKind::Unsupported)?;
+    let own = &setting.own_folder;
+    let guest_file = folder.join(format!("{GUEST_PREFIX}{}", own.file_name().unwrap_or_default().to_string_lossy()));
+
+    // A guest file without its folder counts as stale, so the folder comes first.
+    DirBuilder::new().mode(0o700).create(own)?;
+    let covered = std::fs::write(guest_file, "").and_then(|()| mounts.bind(own, folder));
+    if covered.is_err() {
+        let _ = std::fs::remove_dir(own);
+        release_name(folder);
+    }
+    covered
+}
+
+/// Moves all but the guest files from `folder` to the new folder `target`, and releases the name. Renaming `folder`
+/// itself would take the guests' mounts with it.
+fn vacate(folder: &Path, target: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(0o700).create(target)?;
+    let mut names: Vec<_> = folder.read_dir()?.flatten().map(|entry| entry.file_name()).collect();
+    names.retain(|name| !name.to_string_lossy().starts_with(GUEST_PREFIX));
+
+    // Whichever folder has the lock file is removed later if this runner dies.
+    names.sort_by_key(|name| name == LOCK_FILE);
+    for name in names {
+        if std::fs::rename(folder.join(&name), target.join(&name)).is_err() {
+            let _ = adapter_builtin::local::remove_tree(&folder.join(name));
+        }
+    }
+
+    release_name(folder);
+    Ok(())
+}
+
+/// Removes the guest files of runners whose folders are gone, and then `folder` if that leaves it empty.
+fn release_name(folder: &Path) {
+    for entry in folder.read_dir().into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let guest = name.to_str().and_then(|name| name.strip_prefix(GUEST_PREFIX));
+        if guest.is_some_and(|guest| matches!(folder.with_file_name(guest).try_exists(), Ok(false))) {
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
+
+    let _ = std::fs::remove_dir(folder);
 }
 
 /// Creates `folder`, in place of one that a dead runner has left. Returns false if it is another's.
@@ -93,7 +175,7 @@ fn remove_abandoned(own: &Path, host: &str) {
     }
 }
 
-/// Renames the folder of a dead runner of this machine, so that its removal cannot hit the next folder of that name.
+/// Moves the files of a dead runner of this machine, so that their removal cannot hit the next folder of that name.
 fn move_if_abandoned(folder: &Path, host: &str) -> io::Result<Option<PathBuf>> {
     if !is_own_folder(folder) {
         return Ok(None);
@@ -109,7 +191,7 @@ fn move_if_abandoned(folder: &Path, host: &str) -> io::Result<Option<PathBuf>> {
     }
 
     let moved = folder.with_file_name(format!("causeway-{}-{:08x}", run_of(folder), rand::random::<u32>()));
-    std::fs::rename(folder, &moved)?;
+    vacate(folder, &moved)?;
     Ok(Some(moved))
 }
 
@@ -156,10 +238,19 @@ pub(super) fn remove(mut setting: Setting) {
     }
 
     // The next run may want the name before the files are gone.
-    let is_moved = std::fs::rename(&folder, &setting.own_folder).is_ok();
+    let stable = setting.stable_folder.take().flatten();
+    let is_moved = match &stable {
+        Some(StableFolder::Created(_)) => vacate(&folder, &setting.own_folder).is_ok(),
+        Some(StableFolder::Mounted(_)) => setting.mounts.as_ref().is_some_and(|mounts| mounts.unbind(&folder).is_ok()),
+        None => true,
+    };
+
     // NFS cannot remove a folder with an open file.
     setting.folder_lock.take();
     let _ = adapter_builtin::local::remove_tree(if is_moved { &setting.own_folder } else { &folder });
+    if matches!(stable, Some(StableFolder::Mounted(_))) {
+        release_name(&folder);
+    }
 }
 
 fn links(setting: &Setting) -> impl Iterator<Item = PathBuf> {
@@ -201,6 +292,23 @@ mod tests {
         assert!(!take(&folder, "n2"));
         assert!(take(&folder, "n1"));
         assert_eq!(folder.read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_name_stays_for_as_long_as_a_guest_uses_it() {
+        let parent = tempfile::tempdir().unwrap();
+        let [folder, guest, moved] = ["causeway-job", "causeway-guest", "moved"].map(|name| parent.path().join(name));
+        std::fs::create_dir_all(folder.join("work")).unwrap();
+        std::fs::create_dir(&guest).unwrap();
+        std::fs::write(folder.join(format!("{GUEST_PREFIX}causeway-guest")), "").unwrap();
+
+        vacate(&folder, &moved).unwrap();
+        assert!(moved.join("work").exists());
+        assert_eq!(folder.read_dir().unwrap().count(), 1);
+
+        std::fs::remove_dir(&guest).unwrap();
+        release_name(&folder);
+        assert!(!folder.exists());
     }
 
     #[test]

@@ -68,8 +68,8 @@ struct Setting {
     host: String,
     /// A path that no other runner has.
     own_folder: PathBuf,
-    /// The folder that the task has at every start, if it was free.
-    stable_folder: std::cell::OnceCell<Option<PathBuf>>,
+    /// The folder that the job has in every run, if the runner could get it.
+    stable_folder: std::cell::OnceCell<Option<folder::StableFolder>>,
     /// Locked while this runner uses its folder.
     folder_lock: std::cell::OnceCell<Option<std::fs::File>>,
     /// Set if the command can get a passwd entry of its own, and overlays on its datasets.
@@ -95,7 +95,7 @@ struct Setting {
 impl Setting {
     /// The runner's folder. It is fixed once `folder::create` has been called.
     fn folder(&self) -> &std::path::Path {
-        self.stable_folder.get().and_then(Option::as_deref).unwrap_or(&self.own_folder)
+        self.stable_folder.get().and_then(Option::as_ref).map_or(self.own_folder.as_path(), folder::StableFolder::path)
     }
 }
 
@@ -143,7 +143,7 @@ pub fn main() -> ExitCode {
     });
     runtime.shutdown_background();
     if let Some(shared) = setting.shared.get() {
-        shared.remove();
+        shared.remove(&setting);
     }
     folder::remove(setting);
     ExitCode::from(code)

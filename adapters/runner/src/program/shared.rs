@@ -1,6 +1,9 @@
 //! The runner's part in a shared folder. See [`adapter_files::shared`].
 //!
 //! On rank 0, `work` is a link to the shared file system. On the others, the shared folder is a link while the command runs.
+//!
+//! Each run has its own folder on that file system, and programs resolve links before they store a path. The runner
+//! therefore mounts it inside its own folder if it can, where it has the same path in every run of the job.
 
 use super::Setting;
 use super::processes::pids;
@@ -14,16 +17,22 @@ use adapter_files::checkpoint::Ending;
 use adapter_files::shared::{Member, SharedRun, remove_tree};
 use cpi::reason::{Reason, ReasonCode};
 use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Where the run's folder on the shared file system is mounted, in the runner's folder.
+const MOUNT_POINT: &str = "shared";
 
 /// A rank's shared folder.
 pub(super) struct SharedFolder {
+    /// The run's folder on the shared file system, as the command sees it.
     pub run: SharedRun,
+    /// The same, as the platform has named it.
+    source: SharedRun,
     pub is_first: bool,
     /// The task's `shared_folder`.
     path: String,
@@ -43,7 +52,7 @@ impl SharedFolder {
         if !is_inside(path) {
             return Err(Reason::new(ReasonCode::InvalidTask, format!("{path:?} leaves the run's folder")));
         }
-        let run = std::env::var_os(SHARED_DIR_VARIABLE).map(|folder| SharedRun(folder.into())).ok_or_else(|| {
+        let source = std::env::var_os(SHARED_DIR_VARIABLE).map(|folder| SharedRun(folder.into())).ok_or_else(|| {
             Reason::new(
                 ReasonCode::BackendUnsupported,
                 "shared_folder: the platform gave the job no shared file system",
@@ -52,9 +61,11 @@ impl SharedFolder {
 
         let rank = setting.rank.unwrap_or(0);
         let ranks = order.env.get(RANKS_VARIABLE).and_then(|ranks| ranks.parse().ok()).unwrap_or(1);
-        let member = Member::join(run.clone(), path, rank, ranks)?;
+        let run = mount(setting, &source).unwrap_or_else(|| source.clone());
+        let member = Member::join(run.clone(), path, rank, ranks).inspect_err(|_| unmount(setting))?;
         let shared = Arc::new(Self {
             run,
+            source,
             is_first: rank == 0,
             path: path.clone(),
             work: setting.folder().join("work"),
@@ -85,7 +96,7 @@ impl SharedFolder {
         shares_checkpoint(Some(&self.path), options)
     }
 
-    /// Whether this rank neither restores nor saves the checkpoint, because rank 0 does.
+    /// Whether this rank restores and saves only its outputs, because rank 0 has the checkpoint's folder.
     pub fn leaves_checkpoint_to_first(&self, options: &RunOptions) -> bool {
         !self.is_first && self.has_checkpoint(options)
     }
@@ -149,10 +160,30 @@ impl SharedFolder {
     }
 
     /// Deletes the run's folder, unless that is left to rank 0. Blocking.
-    pub fn remove(&self) {
+    pub fn remove(&self, setting: &Setting) {
         lock(&self.member).take();
-        if self.is_first || !self.run.has_first_rank() {
-            let _ = self.run.remove();
+        unmount(setting);
+
+        if self.is_first || !self.source.has_first_rank() {
+            let _ = self.source.remove();
         }
+    }
+}
+
+/// Mounts `source` in the runner's folder, if that has the same path on all ranks.
+fn mount(setting: &Setting, source: &SharedRun) -> Option<SharedRun> {
+    let mounts = setting.mounts.as_ref().filter(|_| setting.folder() != setting.own_folder)?;
+    let point = setting.folder().join(MOUNT_POINT);
+
+    // Another rank may have created it. Any other failure is reported when this one joins.
+    let _ = std::fs::DirBuilder::new().mode(0o700).create(&source.0);
+    std::fs::create_dir_all(&point).and_then(|()| mounts.bind(&source.0, &point)).ok()?;
+    Some(SharedRun(point))
+}
+
+/// Must precede the removal of the runner's folder, which would otherwise delete the files of all ranks.
+fn unmount(setting: &Setting) {
+    if let Some(mounts) = &setting.mounts {
+        let _ = mounts.unbind(&setting.folder().join(MOUNT_POINT));
     }
 }

@@ -99,6 +99,7 @@ pub fn request(command: &[&str]) -> RunRequest {
         lease_ttl_ms: 60_000,
         freeze_on_lapse: true,
         role: RunRole::Batch,
+        first_task: None,
     }
 }
 

@@ -161,6 +161,7 @@ pub fn request(command: &[&str]) -> RunRequest {
         lease_ttl_ms: limit_ms,
         freeze_on_lapse: true,
         role: RunRole::Batch,
+        first_task: None,
     }
 }
 

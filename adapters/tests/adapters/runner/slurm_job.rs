@@ -87,6 +87,49 @@ async fn the_passwd_entry_names_home_unless_the_site_prevents_it() {
 }
 
 #[tokio::test]
+async fn continuations_that_run_at_once_have_the_same_path_and_their_own_files() {
+    // Only root is sure to get a mount namespace.
+    if !nix::unistd::geteuid().is_root() {
+        return;
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    let run_dir = dir.path().join("jobs");
+    let job = cpi::ids::TaskId([7; 16]);
+    let script = r#"echo $1 > own; touch $2/$1.ready; until [ -e $2/$1.go ]; do sleep 0.05; done
+                    echo $CAUSEWAY_TASK $(pwd -P) $(cat "$(pwd -P)/own")"#;
+
+    let mut started = Vec::new();
+    for name in ["first", "second", "shared"] {
+        let mut run = request(&["sh", "-c", script, "sh", name, dir.path().to_str().unwrap()]);
+        run.first_task = Some(job);
+        if name == "shared" {
+            run.env.insert(adapter_contract::SHARED_FOLDER_VARIABLE.to_owned(), "state".to_owned());
+        }
+        gateway.accept_job(OWNER, &run, &RunOptions::default()).unwrap();
+
+        let mut runner = Command::new(env!("CARGO_BIN_EXE_causeway-runner"));
+        runner.envs(gateway.ticket(&run.key).variables()).env("CAUSEWAY_RUN_DIR", &run_dir).env("SLURM_JOB_ID", "7");
+        runner.env(adapter_contract::SHARED_DIR_VARIABLE, dir.path().join("shared-run"));
+        started.push((name, run.key, runner.kill_on_drop(true).spawn().unwrap()));
+        timing::until!(dir.path().join(format!("{name}.ready")).exists(), "{name} starts");
+    }
+
+    // The runner that has created the folder ends first.
+    for (name, key, mut runner) in started {
+        std::fs::write(dir.path().join(format!("{name}.go")), "").unwrap();
+        assert!(runner.wait().await.unwrap().success(), "{name}");
+
+        let work = if name == "shared" { "shared/work" } else { "work" };
+        let expected = format!("{job} {}/causeway-{job}/{work} {name}\n", run_dir.display());
+        assert_eq!(log(&gateway, &key, LogStream::Stdout), expected);
+    }
+    assert_eq!(run_dir.read_dir().unwrap().count(), 0);
+    assert!(!dir.path().join("shared-run").exists());
+}
+
+#[tokio::test]
 async fn a_cached_dataset_of_another_user_gets_an_overlay_or_else_stays_readable() {
     // Only root can start the runner as another user.
     if !nix::unistd::geteuid().is_root() {

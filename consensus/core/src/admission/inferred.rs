@@ -32,7 +32,7 @@ pub struct Evidence<'a> {
 impl RunProfile {
     /// The profile that a document implies, for a lease that was granted without one.
     pub fn inferred(document: &[u8]) -> Self {
-        let of = |task| Self { kind: RunKind::implied_by(&task), needs: TaskNeeds::of(&task), guest: None };
+        let of = |task| Self { kind: RunKind::implied_by(&task), needs: TaskNeeds::of(&task), ..Self::default() };
         read_document(document).map(of).unwrap_or_default()
     }
 }
@@ -87,8 +87,9 @@ impl Evidence<'_> {
 
         // A task that was recovered from its lease keeps the pseudonym that its provider knows.
         let guest = self.profile.and_then(|profile| profile.guest);
+        let job = self.profile.and_then(|profile| profile.job);
 
-        Admission { kind, owner: TaskOwner::of_principal(self.principal), guest, needs, ..Admission::default() }
+        Admission { kind, job, owner: TaskOwner::of_principal(self.principal), guest, needs, ..Admission::default() }
     }
 
     /// A task that was recovered from its lease has lost its key, but may have the lease's profile.

@@ -18,6 +18,7 @@ mod quote;
 use crate::json::is_default;
 pub use consensus_base::release::Release;
 use cpi::ids::TaskId;
+use cpi::task::job::JobId;
 pub use guest::{Guest, InvalidPseudonym, Pseudonym};
 pub use inferred::Evidence;
 pub use needs::TaskNeeds;
@@ -92,6 +93,9 @@ pub struct TaskRestrictions {
 pub struct Admission {
     #[serde(skip_serializing_if = "is_default")]
     pub kind: TaskKind,
+    /// The job that it continues. `None` if it is its job's first task.
+    #[serde(skip_serializing_if = "is_default")]
+    pub job: Option<JobId>,
     #[serde(skip_serializing_if = "is_default")]
     pub owner: TaskOwner,
     /// The name by which providers know its user. `None` if an earlier release admitted it.

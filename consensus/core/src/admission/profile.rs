@@ -3,6 +3,7 @@
 use super::{Admission, Guest, TaskKind, TaskNeeds};
 use crate::json::is_default;
 use crate::negotiation::volumes::host_key;
+use cpi::task::job::JobId;
 use serde::{Deserialize, Serialize};
 
 /// The hashed name and version of a service. A provider keeps the replicas of one group on several servers.
@@ -58,10 +59,18 @@ pub struct RunProfile {
     pub needs: TaskNeeds,
     #[serde(skip_serializing_if = "is_default")]
     pub guest: Option<Guest>,
+    /// The job that the task continues. A provider cannot check it, and uses it only to name variables and an empty folder.
+    #[serde(skip_serializing_if = "is_default")]
+    pub job: Option<JobId>,
 }
 
 impl From<&Admission> for RunProfile {
     fn from(admission: &Admission) -> Self {
-        Self { kind: RunKind::from(&admission.kind), needs: admission.needs.clone(), guest: admission.guest }
+        Self {
+            kind: RunKind::from(&admission.kind),
+            needs: admission.needs.clone(),
+            guest: admission.guest,
+            job: admission.job,
+        }
     }
 }

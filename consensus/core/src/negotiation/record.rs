@@ -22,6 +22,7 @@ use cpi::ids::ContentDigest;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::{Firmness, Quantity};
 use cpi::task::TaskSpec;
+use cpi::task::job::JobId;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use std::collections::BTreeSet;
@@ -201,6 +202,8 @@ pub struct RunGrant {
     pub quantity: Quantity,
     /// The document as JSON text.
     pub document: Bytes,
+    /// The job that the task continues.
+    pub job: Option<JobId>,
     /// Time to live of the lease.
     pub lease_ttl_ms: u64,
     /// Whether the run is frozen when its lease expires.
@@ -218,6 +221,7 @@ impl LeaseRecord {
             target: self.target.clone(),
             quantity: self.each(),
             document: self.document.clone(),
+            job: self.facts.profile.job,
             lease_ttl_ms,
             freeze_on_lapse: !self.finish_on_partition,
         }

@@ -3,7 +3,7 @@
 //! A client does so in local sources, and the origin everywhere else, so other regions receive plain paths. An unknown
 //! name stays as written, because file names and URLs may contain `$`.
 
-use super::{Download, TaskDocument, is_url};
+use super::{Download, JobId, TASK_VARIABLE, TaskDocument, is_url};
 use crate::ids::TaskId;
 use crate::task::{FILES_MAX, InputFile};
 use std::collections::BTreeMap;
@@ -13,7 +13,6 @@ use std::ops::Range;
 pub const ARRAY_INDEX_VARIABLE: &str = "CAUSEWAY_ARRAY_INDEX";
 /// The variable with the id of an element's array.
 pub const ARRAY_ID_VARIABLE: &str = "CAUSEWAY_ARRAY_ID";
-const TASK_VARIABLE: &str = "CAUSEWAY_TASK";
 /// The `element_inputs` that a client chooses.
 const ELEMENT_INPUTS: &str = ".elements";
 /// Values are cut off once a text has this length, which no valid path or URL has.
@@ -45,6 +44,17 @@ impl PathVariables {
     #[must_use]
     pub fn with_index(self, index: u32) -> Self {
         self.with(ARRAY_INDEX_VARIABLE, index)
+    }
+
+    /// Replaces the ids of the task and of its array with those of the `job` that it continues, if there is one.
+    #[must_use]
+    pub fn continuing(self, job: Option<JobId>) -> Self {
+        let Some(JobId { task, array }) = job else { return self };
+
+        match array.filter(|_| self.0.contains_key(ARRAY_ID_VARIABLE)) {
+            Some(array) => self.with_task(task).with_array(array),
+            None => self.with_task(task),
+        }
     }
 
     fn with(mut self, name: &str, value: impl ToString) -> Self {
@@ -141,9 +151,18 @@ impl TaskDocument {
 
     /// Replaces the variables in the paths of the run's directory and in URLs.
     pub fn expand_paths(&mut self, variables: &PathVariables) {
+        self.expand_paths_in_job(variables, None);
+    }
+
+    /// Like [`Self::expand_paths`], for a task that may continue a `job`. Its paths get the job's ids, which its program
+    /// sees too. The destinations of its uploads get its `own`, so that it overwrites no other task's results.
+    pub fn expand_paths_in_job(&mut self, own: &PathVariables, job: Option<JobId>) {
+        let variables = own.clone().continuing(job);
+
         self.each_path(|list, _, field, text| {
             *text = match (list, field) {
                 _ if !text.contains('$') => return,
+                (_, "to") => own.expand(text),
                 ("outputs", "path") => variables.expand_path(text),
                 (_, "path") => variables.expand_path(text).trim_end_matches('/').to_owned(),
                 _ => variables.expand(text),
@@ -151,10 +170,14 @@ impl TaskDocument {
         });
     }
 
-    /// Writes `${CAUSEWAY_TASK}` where paths and URLs have the id `task`, so that the document can be submitted again.
-    pub fn restore_task_variable(&mut self, task: TaskId) {
-        let (id, variable) = (task.to_string(), format!("${{{TASK_VARIABLE}}}"));
-        self.each_path(|_, _, _, text| *text = text.replace(&id, &variable));
+    /// Writes `${CAUSEWAY_TASK}` where [`Self::expand_paths_in_job`] has replaced it, so that the document can be
+    /// submitted again.
+    pub fn restore_task_variable(&mut self, task: TaskId, job: Option<JobId>) {
+        let own = task.to_string();
+        let first = job.map_or(task, |job| job.task).to_string();
+        let variable = format!("${{{TASK_VARIABLE}}}");
+
+        self.each_path(|_, _, field, text| *text = text.replace(if field == "to" { &own } else { &first }, &variable));
     }
 
     /// Replaces the variables in `workdir` and in local sources. A source with the index becomes one input for each

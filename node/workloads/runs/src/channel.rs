@@ -7,6 +7,7 @@ use adapter_contract::contract::RunKey;
 use bytes::Bytes;
 use cpi::ids::{LeaseId, MemberId};
 use cpi::resource::Quantity;
+use cpi::task::job::JobId;
 use node_telemetry::trace::TraceId;
 use tokio::time::Instant;
 
@@ -33,6 +34,8 @@ pub struct RunLease {
     pub need: Quantity,
     /// The task document (`cpi::task::job::TaskDocument`) as JSON text.
     pub document: Bytes,
+    /// The job that the task continues.
+    pub job: Option<JobId>,
     /// Time to live of the lease from now.
     pub lease_ttl_ms: u64,
     /// Whether the run is frozen when its lease expires (`on_partition = stop`).

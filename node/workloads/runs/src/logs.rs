@@ -226,6 +226,7 @@ mod tests {
             lease_ttl_ms: 60_000,
             freeze_on_lapse: true,
             role: adapter_contract::role::RunRole::Batch,
+            first_task: None,
         }
     }
 

@@ -16,7 +16,7 @@ use consensus_core::admission::RunKind;
 use consensus_core::negotiation::Confinement;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::TaskDocument;
+use cpi::task::job::{ARRAY_ID_VARIABLE, TaskDocument};
 use cpi::task::{InputFile, ScratchVolume, is_run_path, is_volume_name};
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PlainCopies, PutError, Wanted, reads};
@@ -302,6 +302,9 @@ pub(super) fn request(
     let mut env = spec.env.clone();
     crate::environment::activate(spec, &mut env);
     env.insert(ORIGIN_VARIABLE.to_owned(), origin);
+    if let Some((own, first)) = env.get_mut(ARRAY_ID_VARIABLE).zip(lease.job.and_then(|job| job.array)) {
+        *own = first.to_string();
+    }
     env.remove(GRACE_VARIABLE);
     env.remove(adapter_contract::chunks::CHUNKS_VARIABLE);
     env.remove(adapter_contract::gang::RANKS_VARIABLE);
@@ -351,6 +354,7 @@ pub(super) fn request(
         lease_ttl_ms: lease.lease_ttl_ms,
         freeze_on_lapse: lease.freeze_on_lapse,
         role: crate::environment::role_of(kind, spec),
+        first_task: lease.job.map(|job| job.task),
     })
 }
 

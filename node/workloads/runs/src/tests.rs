@@ -151,6 +151,7 @@ fn lease(number: u8, document: &str) -> RunLease {
         document: Bytes::copy_from_slice(document.as_bytes()),
         lease_ttl_ms: 30_000,
         freeze_on_lapse: true,
+        job: None,
     }
 }
 

@@ -45,6 +45,17 @@ impl OwnMounts {
         outcome
     }
 
+    /// Shows the folder `source` in place of the folder `target`, until [`Self::unbind`]. The mount follows `target` if
+    /// any process renames that, and ends if one removes it.
+    pub fn bind(&self, source: &Path, target: &Path) -> io::Result<()> {
+        Ok(mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+    }
+
+    /// Reverses [`Self::bind`], also if files are still open.
+    pub fn unbind(&self, target: &Path) -> io::Result<()> {
+        Ok(umount2(target, MntFlags::MNT_DETACH)?)
+    }
+
     /// Makes the folder `source` writable at its own path. Changes go to `layer`, which is created, and may be deleted
     /// without unmounting once nothing uses `source`. Fails if `layer` is on NFS, and without root before Linux 5.11.
     pub fn add_layer(&self, source: &Path, layer: &Path) -> io::Result<()> {

@@ -2,7 +2,7 @@
 
 use super::console::marker;
 use adapter_contract::bootstrap::fetch_runner_function;
-use adapter_contract::contract::{RunRequest, RunVolume, chips};
+use adapter_contract::contract::{RunRequest, RunVolume};
 use adapter_contract::ticket::{DIR_VARIABLE, VOLUMES_VARIABLE};
 use cpi::resource::GIB;
 use std::fmt::Write as _;
@@ -77,14 +77,9 @@ begun=$(now)
 exec >>"$own/log" 2>&1
 "#,
     );
-    let standard = [
-        ("CAUSEWAY_TASK", request.key.task.to_string()),
-        ("CAUSEWAY_FENCE", request.key.fence.to_string()),
-        ("CAUSEWAY_CHIPS", chips(request.need.chip_milli)),
-    ];
     // The subshell keeps the task's variables, such as PATH, away from the rest of the script.
     script.push_str("set -- \"$(command -v timeout)\"\n");
-    for (name, value) in request.env.iter().map(|(name, value)| (name.as_str(), value.clone())).chain(standard) {
+    for (name, value) in request.env.clone().into_iter().chain(request.own_variables()) {
         let _ = writeln!(script, "export {name}={}", quoted(&value));
     }
     let command: Vec<String> = request.command.iter().map(|part| quoted(part)).collect();

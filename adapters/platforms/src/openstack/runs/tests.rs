@@ -57,6 +57,7 @@ fn run(command: &str, max_runtime_ms: u64) -> String {
         lease_ttl_ms: 0,
         freeze_on_lapse: false,
         role: RunRole::Batch,
+        first_task: None,
     };
     boot(dir.path(), &script::with_console("tag", &scratch(dir.path()), &request).replace(" -k 5 ", " -k 0.1 "))
 }

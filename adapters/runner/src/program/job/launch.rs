@@ -18,7 +18,7 @@ use adapter_contract::ticket::{
 use adapter_contract::vault::Secret;
 use adapter_contract::volume::HOME_VARIABLE;
 use adapter_entry::{Entry, Listeners, Ranks};
-use adapter_files::log::LogWriter;
+use adapter_files::log::{LogLimit, LogWriter};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::ffi::OsStr;
 use std::io;
@@ -67,12 +67,12 @@ pub(super) fn launch(
 ) -> io::Result<Launched> {
     let program = order.command.first().filter(|program| !program.is_empty());
     let program = program.ok_or_else(|| io::Error::other("the command is empty"))?;
-    let writer = LogWriter::open(setting.folder(), order.log_bytes_max, options.secrets.values().map(Secret::expose))?;
+    let limit = LogLimit { kept_bytes: order.log_bytes_max, storage_bytes: order.log_storage_bytes, free_bytes_min: 0 };
+    let writer = LogWriter::open(setting.folder(), limit, options.secrets.values().map(Secret::expose))?;
     let mut command = Command::new(program);
     let of_order = |name: &str| order.env.get(name).map_or("", String::as_str);
-    let run = format!("{}-{}", of_order("CAUSEWAY_TASK"), of_order("CAUSEWAY_FENCE"));
     let is_gang = !matches!(of_order("CAUSEWAY_RANKS"), "" | "1");
-    let port = Port::choose(&run, is_gang);
+    let port = Port::choose(&setting.run, is_gang);
     let (mut variables, ignored) = environment(setting, order, options, &port)?;
     let ranks = Ranks::prepare(&mut variables);
     raise_soft_limits();

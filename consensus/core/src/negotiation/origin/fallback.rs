@@ -46,7 +46,7 @@ pub struct Fallback {
     pub sequence: u64,
     /// The time of that checkpoint, which later saves of logs alone share.
     pub at: Timestamp,
-    /// `None` after a first save: the task starts from the beginning.
+    /// The checkpoint to go back to. A stored fallback without one is never used: a job that has saved does not start over.
     pub previous: Option<EarlierCheckpoint>,
     /// The run's failure, once the task has fallen back.
     pub failure: Option<Reason>,
@@ -55,7 +55,8 @@ pub struct Fallback {
 impl Task {
     /// The fallback that is still open to the run under `fence`.
     fn open_fallback(&self, fence: Fence) -> Option<Fallback> {
-        self.custody.facts.fallback.clone().filter(|fallback| fallback.run == fence && fallback.failure.is_none())
+        let is_open = |fallback: &Fallback| fallback.previous.is_some() && fallback.failure.is_none();
+        self.custody.facts.fallback.clone().filter(|fallback| fallback.run == fence && is_open(fallback))
     }
 
     /// The failure because of which the task has fallen back, until its next run is bound.
@@ -89,13 +90,13 @@ impl Task {
     /// Chooses the fallback of the run under `fence`, and records that in the history. The caller persists the task.
     pub(super) fn fall_back(&mut self, now: Now, me: MemberId, fence: Fence, failure: Reason) {
         let Some(mut fallback) = self.open_fallback(fence) else { return };
+        let Some(previous) = fallback.previous else { return };
         fallback.failure = Some(failure);
 
-        let start = fallback.previous.map_or("the beginning".to_owned(), |it| format!("checkpoint {}", it.sequence));
         let detail = format!(
             "the run failed before it saved anything, so checkpoint {} may be incomplete; it is kept, and the task is \
-             tried once from {start}",
-            fallback.sequence
+             tried once from checkpoint {}",
+            fallback.sequence, previous.sequence
         );
 
         self.custody.facts_mut().fallback = Some(fallback);

@@ -109,11 +109,19 @@ impl Rack {
 }
 
 impl Rack {
-    /// The run of task `n` has restored the task's first checkpoint, which dates from time 1.
+    /// The run of task `n` has restored a checkpoint that dates from time 1, and has a predecessor.
     fn resume(&mut self, n: u64) -> Attempt {
         let run = self.lease(n).expect("it runs").attempt;
         let at = consensus_base::time::Timestamp(1);
-        let fallback = Fallback { run: run.fence, sequence: 1, at, previous: None, failure: None };
+        let previous = EarlierCheckpoint {
+            fence: run.fence,
+            sequence: 0,
+            provider: run.fence.epoch.member,
+            digest: cpi::ids::ContentDigest([0; 32]),
+            size_bytes: 1,
+            at: consensus_base::time::Timestamp(0),
+        };
+        let fallback = Fallback { run: run.fence, sequence: 1, at, previous: Some(previous), failure: None };
         self.net.update(0, |machine, now| machine.note_fallback(now, run, fallback.clone()));
         run
     }
@@ -137,6 +145,19 @@ fn a_resumed_run_that_fails_without_progress_is_followed_by_one_more() {
     assert_eq!(rack.failure(1), None);
 
     rack.resume(1);
+    rack.fail(1, ExitNonzero, MINUTE_MS);
+    assert_eq!(rack.failure(1), Some(ExitNonzero));
+}
+
+#[test]
+fn a_task_never_falls_back_to_the_beginning() {
+    let mut rack = Rack::new(1);
+    rack.submit(1, json!({}));
+    let run = rack.lease(1).unwrap().attempt;
+    let at = consensus_base::time::Timestamp(1);
+    let stored = Fallback { run: run.fence, sequence: 1, at, previous: None, failure: None };
+    rack.net.update(0, |machine, now| machine.note_fallback(now, run, stored.clone()));
+
     rack.fail(1, ExitNonzero, MINUTE_MS);
     assert_eq!(rack.failure(1), Some(ExitNonzero));
 }

@@ -54,6 +54,7 @@ pub(super) async fn run(
         lease_ttl_ms: timeout_ms.saturating_add(RUNTIME_MS_MAX),
         freeze_on_lapse: false,
         role: RunRole::Batch,
+        first_task: None,
     };
     trial.job = Some(key);
     let mut delay = String::new();

@@ -132,5 +132,6 @@ fn request(salt: [u8; 8], number: u64, command: &[String], env: &BTreeMap<String
         lease_ttl_ms: 60_000,
         freeze_on_lapse: true,
         role: RunRole::Batch,
+        first_task: None,
     }
 }

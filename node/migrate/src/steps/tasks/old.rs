@@ -65,6 +65,7 @@ impl Task {
         if let Some(Admission { kind, owner, guest, needs, restrictions, quote }) = tags.get(tags::ADMISSION)? {
             return Ok(admission::Admission {
                 kind,
+                job: None,
                 owner,
                 guest,
                 needs,

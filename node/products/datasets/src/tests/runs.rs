@@ -35,6 +35,7 @@ fn lease() -> RunLease {
         document: Default::default(),
         lease_ttl_ms: 30_000,
         freeze_on_lapse: false,
+        job: None,
     }
 }
 

@@ -243,6 +243,7 @@ impl TaskCheckpoints {
         if !self.record(id)?.wants(checkpoint) && record.stored != Some(checkpoint) {
             return Ok(CopyStatus::Stored);
         }
+        let start = record.stored.filter(|old| old.fence != checkpoint.fence && !record.is_shared);
         let replaced = record.stored.filter(|old| old.digest != digest);
         // The results of an ended task are in the same pin, and may have the same content.
         let released = replaced.filter(|_| !record.is_shared && task.custody.end.is_none());
@@ -266,6 +267,9 @@ impl TaskCheckpoints {
         if let Some(project) = self.project_of(&task) {
             store.count_for(project, digest);
             released.iter().for_each(|old| store.project_bytes().remove(project, &old.digest));
+        }
+        if let Some(start) = start {
+            self.note_start(id, start).await?;
         }
         if let Some(old) = released
             && let Err(error) = self.retire(id, old, checkpoint).await

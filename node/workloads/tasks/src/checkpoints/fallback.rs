@@ -24,8 +24,6 @@ use std::time::Duration;
 
 /// From the bound run to the custodians.
 pub(super) const RESUMING: Endpoint<Resuming, Option<Detour>> = Endpoint::new("runs.resuming");
-/// A first save may be packed in pieces, and again for its logs. Each rank's packing raises the checkpoint's number.
-const FIRST_SAVE_PACKS_MAX: u64 = 3;
 /// Attempts to fetch the previous checkpoint from a custodian that is unreachable, and the pause between them.
 const FETCH_TRIES: u32 = 30;
 const FETCH_PAUSE: Duration = Duration::from_secs(2);
@@ -40,18 +38,9 @@ pub(super) struct Resuming {
 /// What a run restores in place of the latest checkpoint.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Detour {
-    /// `None` to start from the beginning.
-    previous: Option<Checkpoint>,
+    previous: Checkpoint,
     /// The custodians that store it.
     sources: Vec<MemberId>,
-}
-
-/// What came before a checkpoint.
-enum Predecessor {
-    Kept(Checkpoint),
-    /// It was the first save.
-    Nothing,
-    Unavailable,
 }
 
 fn to_earlier(checkpoint: Checkpoint) -> EarlierCheckpoint {
@@ -92,23 +81,18 @@ pub(super) async fn follow(
     custodians: &[MemberId],
     latest: Checkpoint,
     detour: Detour,
-) -> Result<Option<Checkpoint>, String> {
+) -> Result<Checkpoint, String> {
     let run = lease.key;
     let failed = |why: String| format!("failed to go back from {}: {why}", service.describe(&latest));
-    if let Some(previous) = detour.previous {
-        fetch(service, lease, previous, &detour.sources).await.map_err(failed)?;
-    }
+    fetch(service, lease, detour.previous, &detour.sources).await.map_err(failed)?;
 
     let saves = RunSaves { has_fallen_back: true, ..RunSaves::default() };
     let stored = RUN_SAVES.store(service.records().records(), &(run.task, run.fence), &saves).await;
     stored.map_err(|error| failed(error.to_string()))?;
     record_base(service, run, latest.sequence).await;
 
-    let start = match &detour.previous {
-        Some(previous) => format!("restored {}", service.describe(previous)),
-        None => "started from the beginning".to_owned(),
-    };
-    let text = format!("{start}, because a run from checkpoint {} failed", latest.sequence);
+    let previous = service.describe(&detour.previous);
+    let text = format!("restored {previous}, because a run from checkpoint {} failed", latest.sequence);
     service.note(run, custodians.to_vec(), RunNote::Checkpoint(text)).await;
     Ok(detour.previous)
 }
@@ -158,7 +142,9 @@ impl TaskCheckpoints {
         let Some(found) = found else { return Ok(None) };
 
         match self.chosen_fallback(run.task)? {
-            Some(fallback) if fallback.at == found.at => return self.detour(&task, &fallback).await.map(Some),
+            Some(Fallback { at, previous: Some(previous), .. }) if at == found.at => {
+                return self.detour(&task, from_earlier(previous)).await.map(Some);
+            }
             None if task.custody.holder() == self.peers.mesh.me() => self.prepare_fallback(&task, run, found).await?,
             _ => {}
         }
@@ -185,11 +171,10 @@ impl TaskCheckpoints {
 
         // Before a resumed task's first checkpoint come those of its source.
         let source = source.map(|source| source.task);
-        let previous = match self.predecessor([run.task].into_iter().chain(source), found, spec.ranks)? {
-            Predecessor::Kept(previous) => Some(to_earlier(previous)),
-            Predecessor::Nothing => None,
-            Predecessor::Unavailable => return Ok(()),
-        };
+        let previous = self.predecessor([run.task].into_iter().chain(source), found)?.map(to_earlier);
+        if previous.is_none() {
+            return Ok(());
+        }
 
         let fallback = Fallback { run: run.fence, sequence: found.sequence, at: found.at, previous, failure: None };
         let noted = self.peers.negotiation.update(move |machine, now| machine.note_fallback(now, run, fallback));
@@ -201,33 +186,22 @@ impl TaskCheckpoints {
         &self,
         tasks: impl Iterator<Item = TaskId>,
         found: Checkpoint,
-        ranks: u32,
-    ) -> Result<Predecessor, String> {
+    ) -> Result<Option<Checkpoint>, String> {
         let is_earlier = |one: &Checkpoint| one.at != found.at && one.sequence < found.sequence;
-        let mut has_had_earlier = false;
-        let mut has_copy = false;
 
         for (index, task) in tasks.enumerate() {
-            let kept = self.kept(task)?;
-            has_copy |= !kept.is_empty();
-            has_had_earlier |= self.history(task)?.earlier.iter().any(is_earlier);
-
-            if let Some(previous) = kept.into_iter().find(is_earlier) {
+            if let Some(previous) = self.kept(task)?.into_iter().find(is_earlier) {
                 let fence = if index == 0 { previous.fence } else { BEFORE_ANY_RUN };
-                return Ok(Predecessor::Kept(Checkpoint { fence, ..previous }));
+                return Ok(Some(Checkpoint { fence, ..previous }));
             }
         }
-
-        // Copies may have been skipped, so only a low number shows that no work is thrown away.
-        let packs_max = if has_copy { FIRST_SAVE_PACKS_MAX } else { 1 };
-        let is_first = !has_had_earlier && found.sequence <= packs_max * u64::from(ranks.max(1));
-        Ok(if is_first { Predecessor::Nothing } else { Predecessor::Unavailable })
+        Ok(None)
     }
 
-    async fn detour(&self, task: &TaskEntry, fallback: &Fallback) -> Result<Detour, String> {
+    async fn detour(&self, task: &TaskEntry, previous: Checkpoint) -> Result<Detour, String> {
         let id = task.record.task;
-        let mut detour = Detour { previous: fallback.previous.map(from_earlier), sources: Vec::new() };
-        let Some(Checkpoint { digest, .. }) = detour.previous else { return Ok(detour) };
+        let digest = previous.digest;
+        let mut detour = Detour { previous, sources: Vec::new() };
         let keeps = |task| self.kept(task).is_ok_and(|kept| kept.iter().any(|one| one.digest == digest));
 
         // Only the origin has checked that the task may read its source's checkpoints.
@@ -237,6 +211,9 @@ impl TaskCheckpoints {
             let store = self.fetcher.store().clone();
             blocking(move || store.pin(PinOwner::Task(id), [digest], [])).await?;
             detour.sources.push(self.peers.mesh.me());
+
+            let _lock = self.records_lock.lock().await;
+            self.note_start(id, previous).await?;
         }
         Ok(detour)
     }

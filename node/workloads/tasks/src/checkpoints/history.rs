@@ -1,7 +1,8 @@
 //! The checkpoints that a custodian keeps besides the latest, and the choice among them.
 
 use super::{TaskCheckpoints, blocking};
-use cpi::ids::TaskId;
+use consensus_base::time::Timestamp;
+use cpi::ids::{ContentDigest, TaskId};
 use node_api::problem::{ApiError, Code};
 use node_artifacts::PinOwner;
 use node_runs::custodians::Checkpoint;
@@ -10,6 +11,8 @@ use serde::{Deserialize, Serialize};
 /// Checkpoints kept besides the latest at the origin, where users choose among them, and at another custodian.
 const EARLIER_AT_ORIGIN: usize = 2;
 const EARLIER_ELSEWHERE: usize = 1;
+/// For this many of the latest runs that have saved, the checkpoint that they began with is kept in addition.
+const STARTS_MAX: usize = 2;
 /// Shorter text is a checkpoint's number.
 const DIGEST_PREFIX_CHARS_MIN: usize = 8;
 
@@ -18,10 +21,58 @@ const DIGEST_PREFIX_CHARS_MIN: usize = 8;
 pub(crate) struct CheckpointHistory {
     /// Newest first. The store deletes their archives when it needs the space.
     pub earlier: Vec<Checkpoint>,
+    /// What the latest runs began with, newest first. A program that has ignored its checkpoint saves less work than that.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub starts: Vec<ContentDigest>,
     /// The run's last failure to store or copy a checkpoint, until one is saved.
     pub failure: Option<String>,
     /// The task that `retry` made of this one.
     pub retried_as: Option<TaskId>,
+}
+
+impl CheckpointHistory {
+    fn note_start(&mut self, start: Checkpoint) {
+        self.starts.retain(|digest| *digest != start.digest);
+        self.starts.insert(0, start.digest);
+        self.starts.truncate(STARTS_MAX);
+
+        if self.earlier.iter().all(|one| one.digest != start.digest) {
+            self.earlier.insert(0, start);
+        }
+    }
+
+    /// Adds `replaced` to the earlier checkpoints, and returns those to delete. The newest `earlier_max` stay, and so do
+    /// the starts and the one of time `rejected_at`.
+    fn retire(
+        &mut self,
+        replaced: Checkpoint,
+        latest: Checkpoint,
+        earlier_max: usize,
+        rejected_at: Option<Timestamp>,
+    ) -> Vec<Checkpoint> {
+        let Self { earlier, starts, .. } = self;
+        earlier.retain(|one| one.digest != latest.digest && one.digest != replaced.digest);
+
+        // Equal times mean that only logs differ, which must not push an earlier state out.
+        let has_twin = earlier.iter().chain([&latest]).any(|one| one.at == replaced.at);
+        let mut deleted = Vec::new();
+        if has_twin && !starts.contains(&replaced.digest) {
+            deleted.push(replaced);
+        } else {
+            earlier.insert(0, replaced);
+        }
+        if replaced.at == latest.at {
+            return deleted;
+        }
+
+        // The checkpoint that the task went back from stays, since the failure may have had another cause.
+        let stays = |one: &Checkpoint| starts.contains(&one.digest) || Some(one.at) == rejected_at;
+        let beyond = earlier.split_off(earlier_max.min(earlier.len()));
+        let (staying, oldest): (Vec<_>, Vec<_>) = beyond.into_iter().partition(stays);
+        earlier.extend(staying);
+        deleted.extend(oldest);
+        deleted
+    }
 }
 
 impl TaskCheckpoints {
@@ -49,26 +100,21 @@ impl TaskCheckpoints {
         self.change_history(task, |history| history.retried_as = Some(retry)).await
     }
 
+    /// Keeps the checkpoint that a run began with from being replaced by its saves. The caller holds the lock of the records.
+    pub(super) async fn note_start(&self, task: TaskId, start: Checkpoint) -> Result<(), String> {
+        self.change_history(task, |history| history.note_start(start)).await
+    }
+
     /// Adds `replaced` to the earlier checkpoints, and deletes the oldest. The caller holds the lock of the records.
     pub(super) async fn retire(&self, task: TaskId, replaced: Checkpoint, latest: Checkpoint) -> Result<(), String> {
         let is_origin = !self.peers.negotiation.read_model().is_kept(task);
         let earlier_max = if is_origin { EARLIER_AT_ORIGIN } else { EARLIER_ELSEWHERE };
         let rejected_at = self.chosen_fallback(task)?.map(|fallback| fallback.at);
-        let add = |CheckpointHistory { earlier, .. }: &mut CheckpointHistory| {
-            earlier.retain(|one| one.digest != latest.digest && one.digest != replaced.digest);
-            // Only logs have changed, which must not push an earlier state out.
-            if replaced.at == latest.at {
-                return vec![replaced];
-            }
-            earlier.insert(0, replaced);
+        let add = |history: &mut CheckpointHistory| history.retire(replaced, latest, earlier_max, rejected_at);
+        let oldest = self.change_history(task, add).await?;
+        let CheckpointHistory { earlier, starts, .. } = self.history(task)?;
 
-            // The checkpoint that the task went back from stays, since the failure may have had another cause.
-            let beyond = earlier.split_off(earlier_max.min(earlier.len()));
-            let (rejected, oldest): (Vec<_>, Vec<_>) = beyond.into_iter().partition(|one| Some(one.at) == rejected_at);
-            earlier.extend(rejected);
-            oldest
-        };
-        let (oldest, store) = (self.change_history(task, add).await?, self.fetcher.store().clone());
+        let store = self.fetcher.store().clone();
         blocking(move || {
             // A stored pin may also have the second name of a checkpoint.
             let names = |checkpoint: &Checkpoint| {
@@ -76,6 +122,9 @@ impl TaskCheckpoints {
                 let archive = archive.filter(|archive| ![checkpoint.digest, latest.digest].contains(archive));
                 archive.into_iter().chain([checkpoint.digest])
             };
+            for start in earlier.iter().filter(|one| starts.contains(&one.digest)) {
+                names(start).try_for_each(|digest| store.mark_last_resort(PinOwner::Task(task), &digest))?;
+            }
             names(&replaced).try_for_each(|digest| store.mark_expendable(PinOwner::Task(task), &digest))?;
             oldest.iter().flat_map(names).try_for_each(|digest| store.release(PinOwner::Task(task), &digest))
         })
@@ -85,7 +134,11 @@ impl TaskCheckpoints {
     /// The checkpoints whose archives are at this node, newest first.
     pub(crate) fn kept(&self, task: TaskId) -> Result<Vec<Checkpoint>, String> {
         let store = self.fetcher.store();
-        let all = self.record(task)?.stored.into_iter().chain(self.history(task)?.earlier);
+        let stored = self.record(task)?.stored;
+        let mut earlier = self.history(task)?.earlier;
+        earlier.retain(|one| stored.is_none_or(|stored| stored.digest != one.digest));
+
+        let all = stored.into_iter().chain(earlier);
         Ok(all.filter(|one| store.is_pinned_by(PinOwner::Task(task), &one.digest) && store.has(&one.digest)).collect())
     }
 
@@ -105,4 +158,48 @@ pub(super) fn not_kept(task: TaskId, selector: &str) -> ApiError {
         format!("task {task} keeps no checkpoint with the number or digest {:?}", format!("{selector:.80}")),
     )
     .hint(format!("List them with `causeway task checkpoint {task} --list`."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoints::resume::BEFORE_ANY_RUN;
+    use cpi::ids::MemberId;
+
+    fn save(number: u8, at: u64) -> Checkpoint {
+        Checkpoint {
+            fence: BEFORE_ANY_RUN,
+            sequence: number.into(),
+            provider: MemberId(1),
+            digest: ContentDigest([number; 32]),
+            size_bytes: 1,
+            at: Timestamp(at),
+        }
+    }
+
+    /// A run begins with the first of `saves`, and writes the others. Returns the numbers of the earlier checkpoints.
+    fn run(history: &mut CheckpointHistory, saves: &[(u8, u64)]) -> Vec<u64> {
+        let saves: Vec<_> = saves.iter().map(|(number, at)| save(*number, *at)).collect();
+        history.note_start(saves[0]);
+
+        for pair in saves.windows(2) {
+            let deleted = history.retire(pair[0], pair[1], EARLIER_AT_ORIGIN, None);
+            assert!(!deleted.contains(&saves[0]));
+        }
+        history.earlier.iter().map(|one| one.sequence).collect()
+    }
+
+    #[test]
+    fn the_starts_of_the_last_two_runs_outlast_their_saves() {
+        let mut history = CheckpointHistory::default();
+        assert_eq!(run(&mut history, &[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5)]), [4, 3, 1]);
+        assert_eq!(run(&mut history, &[(5, 5), (6, 6), (7, 7), (8, 8)]), [7, 6, 5, 1]);
+        assert_eq!(run(&mut history, &[(8, 8), (9, 9)]), [8, 7, 5]);
+    }
+
+    #[test]
+    fn saves_of_logs_alone_push_nothing_out() {
+        let mut history = CheckpointHistory { earlier: vec![save(2, 2), save(1, 1)], ..CheckpointHistory::default() };
+        assert_eq!(run(&mut history, &[(3, 3), (4, 3), (5, 3), (6, 6)]), [3, 2]);
+    }
 }

@@ -65,7 +65,7 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
             && let Some(detour) = fallback::announce(service, run, &responders, Some(found)).await
         {
             match fallback::follow(service, lease, &responders, found, detour).await {
-                Ok(restored) => return Ok(restored),
+                Ok(restored) => return Ok(Some(restored)),
                 Err(text) => service.note(run, responders.clone(), RunNote::Checkpoint(text)).await,
             }
             may_fall_back = false;
@@ -81,13 +81,6 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
             Restore::Start { found: None, lost, .. } => {
                 let resumed = source.map(|source| format!("the checkpoint of task {}", source.task));
                 let Some(lost) = lost.map(|lost| service.describe(&lost)).or(resumed) else { return Ok(None) };
-                // The first run had only handed its checkpoint over, and its provider is lost.
-                if has_waited && source.is_none() && records.values().all(|record| record.saved.is_none()) {
-                    let text = format!("started from the beginning, because {lost} was lost before it was copied");
-                    fallback::announce(service, run, &responders, None).await;
-                    service.note(run, responders, RunNote::Checkpoint(text)).await;
-                    return Ok(None);
-                }
                 if has_waited {
                     fallback::announce(service, run, &responders, None).await;
                     let detail =

@@ -2,6 +2,7 @@
 
 use consensus_core::admission::{Quote, TaskKind};
 use cpi::ids::TaskId;
+use cpi::task::job::JobId;
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,9 @@ pub(crate) struct DeferredAdmission {
     pub kind: TaskKind,
     /// The quote of each element that is yet to be released.
     pub quote: Option<Quote>,
+    /// The job that a waiting task continues, or that all elements continue if they start from one checkpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobId>,
 }
 
 node_storage::stored_tables!(json: ADMISSIONS);

@@ -157,10 +157,12 @@ impl DeferredTask {
         element_id(self.row.id, self.indices.len(), position, round)
     }
 
-    /// The ids of the element with this index in all its rounds, newest first.
-    pub fn rounds_of(&self, index: u32) -> Vec<TaskId> {
+    /// The tasks that the element with this index has had, newest first. Only its current round may have none.
+    pub fn tasks_of(&self, index: u32) -> Vec<TaskId> {
         let Some(position) = self.indices.position(index) else { return Vec::new() };
-        let rounds = (0..=self.schedule.element(position).round).rev();
+        let element = self.schedule.element(position);
+
+        let rounds = (0..=element.round).rev().skip(usize::from(!element.is_created));
         rounds.map(|round| element_id(self.row.id, self.indices.len(), position, round)).collect()
     }
 

@@ -136,6 +136,7 @@ impl Driver {
                 variant: grant.target.variant,
                 need: grant.quantity,
                 document: grant.document,
+                job: grant.job,
                 lease_ttl_ms: grant.lease_ttl_ms,
                 freeze_on_lapse: grant.freeze_on_lapse,
             })

@@ -202,7 +202,7 @@ pub async fn document(
     let mut document: TaskDocument = serde_json::from_slice(&service.document(id)?).map_err(|error| {
         ApiError::new(Code::Conflict, format!("this release cannot read the task's document: {error}"))
     })?;
-    document.restore_task_variable(id);
+    document.restore_task_variable(id, service.continued_job(id)?);
     crate::service::environments::attachment::detach(&mut document);
     document.job.datasets.iter_mut().for_each(|input| input.pinned = None);
     document.job.notify = service.notification(id);

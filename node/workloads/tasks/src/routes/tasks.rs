@@ -112,15 +112,15 @@ pub async fn submit(
     if !spec.job.task_inputs.is_empty() {
         creator.caller.require(Permission::Outputs, Some(owner.project))?;
     }
-    match (&query.resume, query.checkpoint.as_deref()) {
+    let job = match (&query.resume, query.checkpoint.as_deref()) {
         (Some(_), _) if plan.is_some() => return Err(ApiError::parameter("resume", "cannot be combined with a plan")),
         (Some(task), selector) => {
             creator.caller.require(Permission::Outputs, Some(owner.project))?;
-            service.resume(owner.project, task, selector, &mut spec).await?;
+            service.resume(owner.project, task, selector, &mut spec).await?
         }
         (None, Some(_)) => return Err(ApiError::parameter("checkpoint", "needs `resume`")),
-        (None, None) => {}
-    }
+        (None, None) => None,
+    };
     service.resolve_names(owner.project, &mut spec).await?;
     let has_environment = spec.job.environment.is_some();
     let mut warnings = warnings_of(&spec);
@@ -133,7 +133,7 @@ pub async fn submit(
     }
     check_inputs(&state, &creator.caller, &spec).await?;
     let began = std::time::Instant::now();
-    let new = NewTask { idempotency_key: key, plan, shown, ..NewTask::of_user(&owner, spec, slot) };
+    let new = NewTask { job, idempotency_key: key, plan, shown, ..NewTask::of_user(&owner, spec, slot) };
     let Submitted { mut task, created } = service.submit_task(new).await?;
     if created && let Some(observer) = state.extension::<Arc<dyn crate::observer::SubmitObserver>>() {
         let traceparent = headers.get("traceparent").and_then(|value| value.to_str().ok());

@@ -177,7 +177,7 @@ impl TaskService {
         }
         // A plan's id becomes the task's.
         let with_paths = |request: &PlanRequest| {
-            expanded(spec, TaskId(request.plan.0)).map(|document| PlanRequest { document, ..request.clone() })
+            expanded(spec, TaskId(request.plan.0), None).map(|document| PlanRequest { document, ..request.clone() })
         };
         let mut result = negotiation.plan_in(project, admitted.record.guest, with_paths(&request)?).await?;
         while let Some(need) = result.smaller_need(&ceiling, &request.need, &request.wishes) {

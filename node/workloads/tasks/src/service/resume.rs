@@ -1,5 +1,6 @@
 //! Chooses the checkpoint that a new task or a retried element starts from, within its project.
 
+use super::continuation::{ElementPast, PastStart};
 use super::deferred::driver::stored_document;
 use super::{TaskError, TaskService};
 use crate::checkpoints::{ResumeSource, TaskCheckpoints, internal, position, view};
@@ -8,7 +9,7 @@ use consensus_core::negotiation::TaskState;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
-use cpi::task::job::Sweep;
+use cpi::task::job::{JobId, Sweep};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::checkpoint::{CheckpointTierView, TaskCheckpointList};
 use node_api::time::{now_ms, rfc3339};
@@ -69,14 +70,15 @@ impl TaskService {
         }
     }
 
-    /// Makes `spec` start from a checkpoint of the task of `project` that `name` stands for.
+    /// Makes `spec` start from a checkpoint of the task of `project` that `name` stands for. Returns the job that it
+    /// continues, or `None` if each of its elements continues its own.
     pub(crate) async fn resume(
         &self,
         project: &str,
         name: &str,
         selector: Option<&str>,
         spec: &mut TaskDocument,
-    ) -> Result<(), ApiError> {
+    ) -> Result<Option<JobId>, ApiError> {
         let project = project.to_owned();
         let task = self.resolve(name, move |of| of == project).await?;
         let source = stored_document(&self.document(task)?)?;
@@ -98,21 +100,25 @@ impl TaskService {
         }
         if source.job.array.is_none() {
             self.resume_source(task, selector).await?.ok_or_else(missing)?.add_to(spec);
+            Ok(Some(self.job_of(task)?))
         } else if Sweep::of(&spec.job.sweep) != Sweep::of(&source.job.sweep) && spec.job.array.is_some() {
             let why = format!(
                 "the sweep differs from that of task {task}, so an element would get the checkpoint of other values: \
                  keep the sweep, or name one element, as in {task}.0"
             );
-            return Err(ApiError::parameter("resume", why));
-        } else if spec.job.array.is_some() && selector.is_none() {
+            Err(ApiError::parameter("resume", why))
+        } else if let Some(array) = spec.job.array.as_ref().filter(|_| selector.is_none()) {
+            let indices = array.indices().map_err(|why| ApiError::parameter("array", why))?;
+            if !self.has_any_saved(task, indices).await? {
+                let why = format!("none of these elements of task {task} has a checkpoint to resume from");
+                return Err(ApiError::new(Code::NotFound, why));
+            }
+
             ResumeSource { task, digest: None, is_selected: false }.add_to(spec);
+            Ok(None)
         } else {
-            return Err(ApiError::parameter(
-                "resume",
-                format!("task {task} is an array: name an element, as in {task}.0"),
-            ));
+            Err(ApiError::parameter("resume", format!("task {task} is an array: name an element, as in {task}.0")))
         }
-        Ok(())
     }
 
     /// Brings the selected or else the latest checkpoint of `task` to this node. `None` if it never had one.
@@ -122,42 +128,48 @@ impl TaskService {
         selector: Option<&str>,
     ) -> Result<Option<ResumeSource>, ApiError> {
         let is_selected = selector.is_some();
-        let Some(entry) = self.read_model().task(task).map_err(TaskError::from)? else {
+        let found = match self.read_model().task(task).map_err(TaskError::from)? {
+            Some(entry) => self.checkpoints()?.obtain(&entry, selector, false).await?,
             // A task that never got past its dependencies has at most the checkpoint that it was given.
-            let given = self.checkpoints()?.kept(task).map_err(internal)?.pop();
-            return Ok(given.map(|given| ResumeSource { task, digest: Some(given.digest), is_selected }));
+            None => self.checkpoints()?.kept(task).map_err(internal)?.pop(),
         };
-        let found = self.checkpoints()?.obtain(&entry, selector, false).await?;
-        Ok(found.map(|found| ResumeSource { task, digest: Some(found.digest), is_selected }))
+        if let Some(found) = found {
+            return Ok(Some(ResumeSource { task, digest: Some(found.digest), is_selected }));
+        }
+
+        if ResumeSource::of(&stored_document(&self.document(task)?)?).is_some_and(|given| given.digest.is_some()) {
+            let why = format!("the checkpoint that task {task} was to start from is no longer kept");
+            return Err(ApiError::new(Code::Gone, why).hint("Retry the task with --fresh to start over."));
+        }
+        Ok(None)
     }
 
-    /// Makes the element `task` start from its previous round, or else from its index in the array that was resumed.
-    pub(super) async fn resume_element(
-        &self,
-        task: TaskId,
-        (array, index): (TaskId, u32),
-        spec: &mut TaskDocument,
-    ) -> Result<(), TaskError> {
-        let mut next = spec.job.checkpoint.is_some().then_some(array);
-        while let Some(array) = next {
-            let rounds = self.deferred().read(array, |array| array.rounds_of(index)).unwrap_or_default();
-            for earlier in rounds.into_iter().filter(|round| *round != task) {
-                let source = self.resume_source(earlier, None).await.map_err(|error| {
-                    let code = if error.code == Code::Gone { ReasonCode::InputLost } else { ReasonCode::Busy };
-                    TaskError::Refused(Reason::new(code, format!("element {index}: {}", error.detail)))
-                })?;
-                if let Some(source) = source {
-                    source.add_to(spec);
-                    return Ok(());
-                }
-            }
-            let source = self.document(array).ok().and_then(|json| ResumeSource::of(&stored_document(&json).ok()?));
-            if let Some(common) = source.filter(|source| source.digest.is_some()) {
-                // The array has its own copy, which lasts as long as it does.
-                ResumeSource { task: array, ..common }.add_to(spec);
+    /// Makes an element start from the latest checkpoint in its `past`. Fails if it may have had one that is gone.
+    pub(super) async fn resume_element(&self, past: &ElementPast, spec: &mut TaskDocument) -> Result<(), TaskError> {
+        if spec.job.checkpoint.is_none() {
+            return Ok(());
+        }
+        let refused =
+            |code, why: String| TaskError::Refused(Reason::new(code, format!("element {}: {why}", past.index)));
+
+        for earlier in &past.tasks {
+            let source = self.resume_source(*earlier, None).await.map_err(|error| {
+                let code = if error.code == Code::Gone { ReasonCode::InputLost } else { ReasonCode::Busy };
+                refused(code, error.detail.clone())
+            })?;
+            if let Some(source) = source {
+                source.add_to(spec);
                 return Ok(());
             }
-            next = source.map(|source| source.task);
+        }
+
+        match past.start {
+            PastStart::Nothing => {}
+            PastStart::Checkpoint(source) => source.add_to(spec),
+            PastStart::Removed(task) => {
+                let why = format!("task {task} and its checkpoints are no longer kept; to start over, submit it again");
+                return Err(refused(ReasonCode::InputLost, why));
+            }
         }
         Ok(())
     }

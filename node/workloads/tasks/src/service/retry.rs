@@ -1,4 +1,4 @@
-//! Runs an ended task again as a new task, which starts from its checkpoint. Arrays retry their elements themselves.
+//! Runs an ended task again as a new task of the same job, from its checkpoint. Arrays retry their elements themselves.
 
 use super::deferred::driver::stored_document;
 use super::{NewTask, TaskError, TaskService};
@@ -40,7 +40,7 @@ impl TaskService {
         let id = if goes_back { named } else { last };
         let (task, stored) = (self.get(id)?, stored_document(&self.document(id)?)?);
         let mut spec = ResumeSource::removed_from(&stored).into_owned();
-        spec.restore_task_variable(id);
+        spec.restore_task_variable(id, self.continued_job(id)?);
         spec.job.notify = self.notification(id);
         if self.read_model().is_kept(id) {
             return conflict(format!("task {id} was submitted to {}: retry it there", task.origin));
@@ -100,10 +100,17 @@ impl TaskService {
             _ => None,
         };
         source.into_iter().for_each(|source| source.add_to(&mut spec));
+        let job = match request.checkpoint {
+            _ if request.fresh => None,
+            _ if task.array.is_some() => self.continued_job(id)?,
+            Some(_) => Some(self.job_of(named)?),
+            None => Some(self.job_of(id)?),
+        };
+
         self.resolve_names(&task.project, &mut spec).await?;
         let owner = Owner { user: &user, project: &task.project }.to_string();
         let slot = self.parts.negotiation.admission().admit(&task.project).await?;
-        let new = match self.submit_task(NewTask::of_user(&owner, spec, Some(slot))).await {
+        let new = match self.submit_task(NewTask { job, ..NewTask::of_user(&owner, spec, Some(slot)) }).await {
             Err(TaskError::InputMissing { path, .. }) => {
                 return conflict(format!(
                     "the input {path:?} of task {id} has expired or was deleted: submit the task again"

@@ -21,7 +21,7 @@ use consensus_core::admission::{Admission, Guest, Quote, TaskKind, TaskNeeds, Ta
 use consensus_core::negotiation::{ListPrice, Need, Preferences};
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
-use cpi::task::job::PathVariables;
+use cpi::task::job::{JobId, PathVariables};
 use node_api::access::Owner;
 use node_api::places::Restrictions;
 pub(crate) use quoting::{ShownTotals, costs_of, has_quote};
@@ -58,6 +58,8 @@ impl<'a> Purpose<'a> {
 pub(crate) struct Candidate<'a> {
     pub owner: Owner<'a>,
     pub kind: TaskKind,
+    /// The job that it continues.
+    pub job: Option<JobId>,
     pub spec: &'a TaskDocument,
     pub purpose: Purpose<'a>,
 }
@@ -65,7 +67,7 @@ pub(crate) struct Candidate<'a> {
 impl<'a> Candidate<'a> {
     /// An ordinary task of `owner`.
     pub fn of_user(owner: Owner<'a>, spec: &'a TaskDocument, purpose: Purpose<'a>) -> Self {
-        Self { owner, kind: TaskKind::Batch, spec, purpose }
+        Self { owner, kind: TaskKind::Batch, job: None, spec, purpose }
     }
 
     /// An ordinary task of `project` whose user does not matter, because it is neither stored nor offered to providers.
@@ -91,10 +93,10 @@ pub(crate) struct AdmittedTask {
     pub confinement: Confinement,
 }
 
-/// The document of the single task `task`, with the variables in its paths and URLs replaced.
-pub(crate) fn expanded(spec: &TaskDocument, task: TaskId) -> Result<Bytes, TaskError> {
+/// The document of the single task `task`, which may continue `job`, with the variables in its paths and URLs replaced.
+pub(crate) fn expanded(spec: &TaskDocument, task: TaskId, job: Option<JobId>) -> Result<Bytes, TaskError> {
     let mut expanded = spec.clone();
-    expanded.expand_paths(&PathVariables::of(spec).with_task(task));
+    expanded.expand_paths_in_job(&PathVariables::of(spec).with_task(task), job);
 
     // Providers know no sweeps, so a plan asks them about one element.
     expanded.select_sweep_element(0);
@@ -106,7 +108,7 @@ impl TaskService {
     ///
     /// For `Run` and `Release`, the result holds the lock on the restrictions of the task's volumes. Drop it soon.
     pub(crate) async fn admit(&self, candidate: Candidate<'_>) -> Result<AdmittedTask, TaskError> {
-        let Candidate { owner, kind, spec, purpose } = &candidate;
+        let Candidate { owner, kind, job, spec, purpose } = &candidate;
 
         let (mut least_need, mut wishes) = self.read(&candidate)?;
         let document = document_of(spec)?;
@@ -122,6 +124,7 @@ impl TaskService {
         let (need, prices) = self.size_and_price(&candidate, &least_need, &wishes).await?;
         let record = Admission {
             kind: kind.clone(),
+            job: *job,
             owner: TaskOwner { project: owner.project.to_owned(), user: owner.user.to_owned() },
             guest: self.guest_of(&candidate)?,
             needs: TaskNeeds::of(spec),

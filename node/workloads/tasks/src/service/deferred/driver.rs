@@ -11,7 +11,7 @@ use consensus_core::negotiation::{EventKind, TaskEvent, TaskState, read_document
 use consensus_core::schedule::{Action, Failure};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
+use cpi::task::job::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, JobId, PathVariables};
 use cpi::task::{TaskDocument, path_warnings};
 use node_api::access::Owner;
 use node_telemetry::spawn::spawn_task;
@@ -202,7 +202,15 @@ impl TaskService {
         let slot = self.parts.negotiation.admission().admit_element(owner.project).await;
         self.check_storage(owner.project)?;
 
-        let mut spec = self.element_document(task, document, place).await?;
+        let parent = place.map_or(task, |(array, _)| array);
+        let recorded = self.deferred_admission(parent)?;
+        let past = place.map(|(array, index)| self.past_of_element(array, index)).transpose()?;
+        let job = match &past {
+            Some(past) => self.job_after(past)?,
+            None => recorded.as_ref().and_then(|it| it.job),
+        };
+
+        let mut spec = self.element_document(task, job, document, place).await?;
         let idempotency_key = crate::service::environments::replace_key(&mut spec, None);
         if let Some((array, index)) = place {
             spec.env.insert(ARRAY_INDEX_VARIABLE.to_owned(), index.to_string());
@@ -210,22 +218,22 @@ impl TaskService {
             if !spec.job.uploads.is_empty() && may_share_objects(&stored_document(document)?) {
                 spec.env.insert(KEEP_UPLOADS_VARIABLE.to_owned(), "1".to_owned());
             }
-            self.resume_element(task, (array, index), &mut spec).await?;
+        }
+        if let Some(past) = &past {
+            self.resume_element(past, &mut spec).await?;
         }
 
-        let parent = place.map_or(task, |(array, _)| array);
-        let recorded = self.deferred_admission(parent)?;
         let kind = match place {
             Some((array, index)) => TaskKind::Element { array, index },
             None => recorded.as_ref().map(|it| it.kind.clone()).unwrap_or_default(),
         };
         let purpose = Purpose::Release { parent, quote: recorded.as_ref().and_then(|it| it.quote.as_ref()) };
-        let admitted = self.admit(Candidate { owner, kind: kind.clone(), spec: &spec, purpose }).await?;
+        let admitted = self.admit(Candidate { owner, kind: kind.clone(), job, spec: &spec, purpose }).await?;
 
         // If the submission fails, the pin stays for the next attempt, and retention removes it in the end.
         self.keep_inputs(task, &spec).await?;
 
-        let new = NewTask { idempotency_key, slot: Some(slot), ..NewTask::new(&principal, kind, spec) };
+        let new = NewTask { job, idempotency_key, slot: Some(slot), ..NewTask::new(&principal, kind, spec) };
         self.place(Placement { task, new, admitted, batch }).await
     }
 
@@ -234,6 +242,7 @@ impl TaskService {
     async fn element_document(
         &self,
         task: TaskId,
+        job: Option<JobId>,
         document: &[u8],
         place: Option<(TaskId, u32)>,
     ) -> Result<TaskDocument, TaskError> {
@@ -244,7 +253,7 @@ impl TaskService {
             spec.select_element_inputs(index);
             self.take_element_inputs(&mut spec, index).await?;
         }
-        spec.expand_paths(&variables);
+        spec.expand_paths_in_job(&variables, job);
         if let Some((_, index)) = place {
             spec.select_sweep_element(index);
         }

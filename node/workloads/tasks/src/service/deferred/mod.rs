@@ -83,7 +83,7 @@ impl TaskService {
         self.parts.store.count_task(id, project);
         let mut batch = RecordBatch::default();
         Self::note_deferred(&mut batch, id, &inherited);
-        ADMISSIONS.put(&mut batch, &id, &DeferredAdmission { kind: record.kind, quote: record.quote });
+        ADMISSIONS.put(&mut batch, &id, &DeferredAdmission { kind: record.kind, quote: record.quote, job: record.job });
         if let Some(key) = new.idempotency_key.as_deref() {
             TaskRecords::put_expiring_key(&mut batch, (principal, key), id, as_submitted, submitted);
         }

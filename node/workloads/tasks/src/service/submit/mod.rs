@@ -15,6 +15,7 @@ use super::ids::new_id;
 use super::{TaskError, TaskService, document_of};
 use crate::admission::Slot;
 use crate::negotiation::{BatchSize, HandleError, SubmitError};
+use crate::places::note_volume_use;
 use crate::records::idempotency_row;
 use crate::spending::Reservation;
 use bytes::Bytes;
@@ -23,6 +24,7 @@ use consensus_core::negotiation::{Pin, Scores, Submission};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
+use cpi::task::job::JobId;
 pub(super) use locks::SubmissionLocks;
 use node_api::access::Owner;
 use node_api::tasks::Submitted;
@@ -34,6 +36,8 @@ use tokio::sync::{OwnedMutexGuard, broadcast};
 pub struct NewTask {
     pub(crate) principal: String,
     pub(crate) kind: TaskKind,
+    /// The job that it continues, which is in the same project.
+    pub(crate) job: Option<JobId>,
     pub(crate) spec: TaskDocument,
     pub(crate) idempotency_key: Option<String>,
     /// The task is placed exactly as planned, or its submission fails with `plan_changed`.
@@ -53,6 +57,7 @@ impl NewTask {
         Self {
             principal: principal.to_owned(),
             kind,
+            job: None,
             spec,
             idempotency_key: None,
             plan: None,
@@ -139,7 +144,7 @@ impl TaskService {
             let row = idempotency_row(&principal, key);
             guards.push(self.submissions.lock_key([row[0], row[1]]).await);
 
-            if let Some(task) = self.earlier_submission(&row, &new.spec)? {
+            if let Some(task) = self.earlier_submission(&row, &new.spec, new.job)? {
                 return Ok(AcceptedTask { task, created: false, _guards: guards });
             }
         }
@@ -184,7 +189,8 @@ impl TaskService {
         purpose: Purpose<'_>,
     ) -> Result<(AdmittedTask, Reservation), TaskError> {
         let owner = Owner::parse(&new.principal);
-        let mut admitted = self.admit(Candidate { owner, kind: new.kind.clone(), spec: &new.spec, purpose }).await?;
+        let mut admitted =
+            self.admit(Candidate { owner, kind: new.kind.clone(), job: new.job, spec: &new.spec, purpose }).await?;
 
         let Some(quote) = &mut admitted.record.quote else { return Ok((admitted, Reservation::default())) };
         let (spend_kind, count) = count_of(&new.spec);
@@ -212,7 +218,7 @@ impl TaskService {
         };
 
         let (mut admitted, mut reservation) = self.admit_and_approve(&new, Purpose::Run).await?;
-        admitted.document = expanded(&new.spec, task)?;
+        admitted.document = expanded(&new.spec, task, new.job)?;
 
         let spec = new.spec.clone();
         self.subscribe(task, spec.job.notify.clone()).await?;
@@ -284,6 +290,7 @@ impl TaskService {
         };
 
         let records = self.store_of_records();
+        note_volume_use(records, task, &new.kind, &new.spec).await.map_err(TaskError::Refused)?;
         confinement.restrict_volumes(records).await.map_err(TaskError::Refused)?;
 
         match self.parts.negotiation.submit_admitted(submission, new.slot, batch).await {

@@ -5,7 +5,7 @@ use crate::service::error::KEY_BYTES_MAX;
 use crate::service::{TaskError, TaskService, document_of, now_ms};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::{PathVariables, TaskDocument};
+use cpi::task::job::{JobId, PathVariables, TaskDocument};
 
 fn origin_of_key(key: &str) -> Option<&str> {
     Some(key.strip_prefix("origin:")?.split_once(':')?.0)
@@ -53,7 +53,12 @@ impl TaskService {
     }
 
     /// The task that was created with the key whose row is `row`. Fails if that had another document.
-    pub(super) fn earlier_submission(&self, row: &[u8; 32], spec: &TaskDocument) -> Result<Option<TaskId>, TaskError> {
+    pub(super) fn earlier_submission(
+        &self,
+        row: &[u8; 32],
+        spec: &TaskDocument,
+        job: Option<JobId>,
+    ) -> Result<Option<TaskId>, TaskError> {
         let Some(before) = self.read_model().records().repeated(row)? else { return Ok(None) };
         if now_ms().saturating_sub(before.at.0) >= self.parts.idempotency_ttl_ms {
             return Ok(None);
@@ -61,7 +66,7 @@ impl TaskService {
 
         let task = before.task;
         let mut stored = spec.clone();
-        stored.expand_paths(&PathVariables::of(spec).with_task(task));
+        stored.expand_paths_in_job(&PathVariables::of(spec).with_task(task), job);
 
         let is_repeat = |form: &TaskDocument| {
             is_same_document(form, before.document).map(|is_same| is_same || self.repeats(task, form))
