@@ -52,8 +52,10 @@ test('a volume is priced, created, grown and removed', async ({ page }) => {
   await dialog.getByLabel('Size').fill('0.25');
   await dialog.getByLabel('Name').fill('pip-cache');
   await expect(dialog).toContainText('Per day:');
+  await expect(dialog).toContainText('Automatic snapshots, at most per day:');
   await dialog.getByRole('button', { name: 'Create volume' }).click();
   await expect(row).toContainText('256 MiB');
+  await expect(row).toContainText('Empty');
   await row.getByRole('button', { name: 'Resize' }).click();
   await dialog.getByLabel('Size').fill('0.5');
   await dialog.getByRole('button', { name: 'Resize' }).click();

@@ -165,6 +165,7 @@ async fn a_volume_moves_to_another_worker_and_outlives_it_in_a_snapshot() {
     let mut b = Machine::join(&ring, "b", &invite(&ring));
     expect(&ring, "a:ready:0 b:ready:0", 2).await;
     prints(&ring, 0, "volume create home --size 4MiB --pool workers --host a", 0, "ready");
+    prints(&ring, 0, "volume snapshot home --every off", 0, "");
     let write = task("umask 077; echo one > h/key; ln -s /bin/sh h/sh; echo ok > out", &["home:h"]);
     assert_says(&ring, "default", &write, "ok").await;
 
@@ -200,6 +201,62 @@ async fn a_volume_moves_to_another_worker_and_outlives_it_in_a_snapshot() {
     prints(&ring, 0, "pool retire workers -y", 5, "volume home (moves)");
     prints(&ring, 0, "pool retire workers --cascade -y", 0, "");
     assert_says(&ring, "default", &task("ls h | xargs > out", &["home:h", "near:n"]), "key later sh").await;
+}
+
+/// Waits until a volume of r0 has a snapshot of its present files, in the place `copies`.
+async fn saved(ring: &Ring, volume: &str, copies: &str) -> Value {
+    let is_saved = |view: &Value| view["protection"]["current"] == true && view["protection"]["copies"] == copies;
+    ring.wait_for(0, &format!("/v1/volumes/{volume}/snapshots"), is_saved).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_home_returns_at_the_next_start_and_its_snapshots_go_with_the_workspace() {
+    let (ring, _port) = one_node().await;
+    let mut a = Machine::join(&ring, "a", &invite(&ring));
+    expect(&ring, "a:ready:0", 1).await;
+
+    let create = "workspace create lab --pool workers --size 16MiB --cpu 0.5 --memory 64MiB";
+    prints(&ring, 0, create, 0, "snapshots: automatic");
+    prints(&ring, 0, "exec lab -- touch notebook", 0, "");
+    prints(&ring, 0, "workspace stop lab", 0, "");
+    saved(&ring, "lab-home", "other_machine").await;
+
+    // A start that changes nothing makes no new version.
+    prints(&ring, 0, "workspace start lab", 0, "");
+    prints(&ring, 0, "workspace stop lab", 0, "");
+    assert_eq!(saved(&ring, "lab-home", "other_machine").await["snapshots"].as_array().unwrap().len(), 1);
+
+    let _b = Machine::join(&ring, "b", &invite(&ring));
+    expect(&ring, "a:ready:0 b:ready:0", 2).await;
+    a.kill();
+    prints(&ring, 0, "worker remove a --force --yes", 0, "");
+    ring.wait_for(0, "/v1/volumes/lab-home", |volume| volume["state"] == "lost").await;
+
+    prints(&ring, 0, "workspace start lab", 0, "restored from snapshot 1");
+    prints(&ring, 0, "exec lab -- ls", 0, "notebook");
+
+    prints(&ring, 0, "workspace delete lab --yes", 0, "");
+    ring.wait_for(0, "/v1/datasets", |page| items(page).is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_volume_gets_a_quoted_second_copy_unless_its_restrictions_forbid_that() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    set_tariff(&ring).await;
+
+    // Two snapshots of 16 MiB at r1 cost 2 CNY an hour.
+    prints(&ring, 0, "volume create open --size 16MiB", 0, "48.00 CNY a day");
+    prints(&ring, 0, "volume create bound --size 16MiB", 0, "empty");
+    assert_says(&ring, "default", &task("echo one | tee v/file > out", &["open:v"]), "one").await;
+
+    let mut restricted = task("echo two | tee v/file > out", &["bound:v"]);
+    restricted["placement"] = json!({ "residency": ["CN-BJ"] });
+    assert_says(&ring, "default", &restricted, "two").await;
+
+    saved(&ring, "open", "other_region").await;
+    let snapshot = &saved(&ring, "bound", "one_copy").await["snapshots"][0];
+    assert_eq!((&snapshot["residency"], &snapshot["stored_in"]), (&json!(["CN-BJ"]), &json!(["r0"])));
+    prints(&ring, 0, "volume get bound", 0, "one copy");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -60,6 +60,14 @@ impl CostEstimate {
         Self { currency: currency.to_owned(), total_micro: 0, day_micro: hour_micro.saturating_mul(24) }
     }
 
+    /// The cost of `size` at the same rate, if this is the cost of `of_size`.
+    pub fn scaled(&self, size: u64, of_size: u64) -> Self {
+        let scale = |micro: u64| {
+            u64::try_from((u128::from(micro) * u128::from(size)).div_ceil(of_size.max(1).into())).unwrap_or(u64::MAX)
+        };
+        Self { currency: self.currency.clone(), total_micro: scale(self.total_micro), day_micro: scale(self.day_micro) }
+    }
+
     /// The amount that is compared with a threshold, and approved.
     pub fn amount_micro(&self) -> u64 {
         self.total_micro.saturating_add(self.day_micro.saturating_mul(APPROVED_DAYS))

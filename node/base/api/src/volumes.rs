@@ -1,5 +1,6 @@
 //! Request and response types of `/v1/volumes`, `/v1/hosted-volumes` and `/v1/volume-quotas`.
 
+use crate::volume_snapshots::VolumeProtection;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -99,6 +100,9 @@ pub struct VolumeView {
     pub currency: String,
     /// Why its state could not be confirmed or changed.
     pub problem: Option<String>,
+    /// Where its snapshots are. Absent in the list of hosted volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protection: Option<VolumeProtection>,
     /// The user who created it. Empty in the list of hosted volumes.
     pub created_by: String,
     /// When it was created, RFC 3339 UTC.

@@ -2,6 +2,8 @@
 
 mod snapshots;
 
+pub(crate) use snapshots::automatic_text;
+
 use crate::client::{Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, wide};
@@ -10,6 +12,7 @@ use crate::{Client, Context, ListArgs, confirm, spending};
 use clap::Subcommand;
 use cpi::units::ByteSize;
 use node_api::spending::CostEstimate;
+use node_api::volume_snapshots::VolumeProtection;
 use node_api::volumes::{NewVolume, VolumeQuotaChange, VolumeSize, VolumeView};
 use reqwest::Method;
 use serde_json::Value;
@@ -21,8 +24,10 @@ const COLUMNS: &[Column] = &[
     column("STATE", "state", Kind::Text),
     column("SIZE", "size_bytes", Kind::Bytes),
     column("USED", "used_bytes", Kind::Bytes),
+    column("COPIES", "copies", Kind::Text),
     column("PER DAY", "price", Kind::Text),
     column("AGE", "created_at", Kind::Age),
+    wide("SNAPSHOT AGE", "snapshot_at", Kind::Age),
     wide("SHARED", "shared", Kind::Text),
     wide("CREATED BY", "created_by", Kind::Text),
     wide("ID", "id", Kind::Text),
@@ -64,7 +69,7 @@ fn size(text: &str) -> Result<u64, String> {
 /// The `volume` subcommands.
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
-    /// Creates a volume. Its whole size is charged until it is deleted.
+    /// Creates a volume, which gets automatic snapshots. Its whole size is charged until it is deleted.
     #[command(after_help = "Examples:\n  causeway volume create pip-cache --size 20GiB\n  \
         causeway volume create home --size 100GiB --in dalian --dry-run\n  \
         causeway run --volume pip-cache:.cache/pip -- pip install numpy")]
@@ -124,7 +129,7 @@ pub enum VolumeCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Deletes a volume and its files, unless an open task, a service or a workspace uses it.
+    /// Deletes a volume, its files and its automatic snapshots, unless an open task, a service or a workspace uses it.
     #[command(visible_alias = "remove", after_help = "Example:\n  causeway volume delete pip-cache")]
     Delete {
         /// The volume's name or, with --hosted, its id.
@@ -169,7 +174,11 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
 
             let query = vec![("dry_run", dry_run.then(|| "true".to_owned()))];
             let volume = client.call(Method::POST, "/v1/volumes", Extra { query, ..Extra::json(&new) }).await?;
+            let protection = serde_json::from_value::<VolumeProtection>(volume["protection"].clone());
             show(context, volume, if dry_run { QUOTE_COLUMNS } else { COLUMNS }, "name")?;
+            if let Ok(protection) = protection {
+                context.output.say(automatic_text(&protection));
+            }
             context.output.say(match dry_run {
                 true => "nothing was created".to_owned(),
                 false => format!(
@@ -187,7 +196,7 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
         VolumeCommand::Get { name } => show(context, client.get(&path(&name), Vec::new()).await?, COLUMNS, "name")?,
         VolumeCommand::Resize { name, size } => {
             if let Ok(known) = client.get_as::<VolumeView>(&path(&name), Vec::new()).await {
-                spending::announce_cost(&context.output, &cost_at_size(&known, size));
+                costs_at_size(&known, size).iter().for_each(|cost| spending::announce_cost(&context.output, cost));
             }
 
             let volume =
@@ -210,11 +219,11 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
     Ok(Exit::Ok)
 }
 
-/// At the volume's present price per byte.
-fn cost_at_size(volume: &VolumeView, size_bytes: u64) -> CostEstimate {
-    let hour_micro =
-        u128::from(volume.price_hour_micro) * u128::from(size_bytes) / u128::from(volume.size_bytes.max(1));
-    CostEstimate::hourly(&volume.currency, u64::try_from(hour_micro).unwrap_or(u64::MAX))
+/// At the present prices per byte of the volume and its automatic snapshots.
+fn costs_at_size(volume: &VolumeView, size_bytes: u64) -> Vec<CostEstimate> {
+    let rent = CostEstimate::hourly(&volume.currency, volume.price_hour_micro);
+    let of_snapshots = volume.protection.iter().flat_map(|protection| &protection.costs);
+    CostEstimate::sum(of_snapshots.chain([&rent]).map(|cost| cost.scaled(size_bytes, volume.size_bytes)))
 }
 
 async fn quota(
@@ -236,7 +245,7 @@ async fn quota(
     client.call(Method::PUT, &path, Extra::json(&VolumeQuotaChange { limit_bytes })).await
 }
 
-/// Prints a volume or a page of them. A table gets their daily prices, and is followed by their problems.
+/// Prints a volume or a page of them. A table gets their daily prices and copies, and is followed by their problems.
 fn show(context: &Context, mut shown: Value, columns: &[Column], name: &str) -> Result<(), CliError> {
     let mut problems = Vec::new();
     if matches!(context.output.format, Format::Table | Format::Wide) {
@@ -245,8 +254,18 @@ fn show(context: &Context, mut shown: Value, columns: &[Column], name: &str) -> 
             let currency = volume["currency"].as_str().unwrap_or_default();
             let price = if day_micro == 0 { "free".to_owned() } else { crate::money::amount(day_micro, currency) };
             volume["price"] = price.into();
+
+            let protection = serde_json::from_value::<VolumeProtection>(volume["protection"].clone()).ok();
+            if let Some(protection) = &protection {
+                volume["copies"] = snapshots::copies_text(protection.copies).into();
+                volume["snapshot_at"] = protection.snapshot_at.clone().into();
+            }
+
             let named = volume[name].as_str().unwrap_or_default();
             problems.extend(volume["problem"].as_str().map(|problem| format!("{named}: {}", problem.escape_debug())));
+            let of_snapshot = protection.and_then(|protection| protection.problem);
+            problems
+                .extend(of_snapshot.map(|problem| format!("{named}: automatic snapshot: {}", problem.escape_debug())));
         };
         match shown.get_mut("items").and_then(Value::as_array_mut) {
             Some(volumes) => volumes.iter_mut().for_each(describe),

@@ -369,6 +369,9 @@ async fn announce_volume(context: &Context, client: &Client, name: &str) {
         }
     };
     context.output.say(format!("home: {} in {}, {price}", ByteSize(volume.size_bytes), volume.region));
+    if let Some(protection) = &volume.protection {
+        context.output.say(crate::volume::automatic_text(protection));
+    }
 }
 
 async fn show_started(

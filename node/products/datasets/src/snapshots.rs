@@ -3,7 +3,7 @@
 
 use crate::outputs::output_id;
 use crate::protocol::{EGRESS_PRICE, PRICE};
-use crate::rows::{Content, StoredCopy, Version, WRITERS, Writer, Written};
+use crate::rows::{COPIES, Content, DEFAULT_COPIES, StoredCopy, Version, WRITERS, Writer, Written};
 use crate::spending::egress_commitment;
 use crate::{Datasets, failed};
 use adapter_files::folder::{FilePart, Manifest};
@@ -128,6 +128,11 @@ impl Datasets {
         }
         self.check_guest_room(order.home, bytes)?;
 
+        let label = format!("data:{dataset}");
+        if order.is_automatic {
+            self.check_spare_room(order.home, &label, bytes)?;
+        }
+
         let put = move |store: &ArtifactStore| {
             store.put_reader(&mut *archive).map_err(|error| Reason::new(ReasonCode::DiskFull, error.to_string()))
         };
@@ -139,12 +144,49 @@ impl Datasets {
 
         let content = Content { digest: manifest.digest, size_bytes: manifest.size_bytes + size_bytes };
         let project = (order.home == self.me).then(|| order.project.clone());
-        let mut copy = StoredCopy::new(content, format!("data:{dataset}"), project);
+        let mut copy = StoredCopy::new(content, label, project);
         copy.unclaimed = Some(order.id);
         copy.egress = self.quote_egress(order.home, pool, content, size_bytes).await?;
 
         let is_kept = self.add_copy(order.home, id, copy).await?;
         if is_kept { Ok(()) } else { Err(failed("the snapshot is not in the store")) }
+    }
+
+    /// Refuses a snapshot that nobody has asked for if it would fill the store. It shares chunks with the earlier ones.
+    fn check_spare_room(&self, home: MemberId, label: &str, bytes: u64) -> Result<(), Reason> {
+        let earlier = COPIES.rows(self.records()).within(&home).values().flatten().filter(|copy| copy.label == label);
+        let new_bytes = bytes.saturating_sub(earlier.map(|copy| copy.content.size_bytes).max().unwrap_or(0));
+
+        let checked = self.store().check_room(new_bytes.saturating_add(new_bytes / 4));
+        checked.map_err(|error| Reason::new(ReasonCode::DiskFull, error.to_string()))
+    }
+
+    /// Deletes a stored snapshot that its owner has not claimed.
+    pub async fn discard_snapshot(&self, order: &SnapshotOrder) -> Result<(), Reason> {
+        let id = output_id(order.id, fence_of(order), 0);
+        match self.copy(order.home, id)?.filter(|copy| copy.unclaimed.is_some()) {
+            Some(copy) => self.drop_copy(order.home, id, copy.content).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Has the repair loop keep a second copy of `NAME@VERSION`, for at most what `quote` names for one snapshot.
+    pub async fn replicate_snapshot(
+        &self,
+        project: &str,
+        reference: &str,
+        quote: &SnapshotPrice,
+    ) -> Result<(), ApiError> {
+        let dataset: DatasetRef = reference.parse().map_err(failed)?;
+        let Some(entry) = self.versions(project, &dataset)?.pop() else { return Ok(()) };
+
+        // The volume may have grown since.
+        let size_bytes = entry.1.content.map_or(0, |content| content.size_bytes).max(quote.size_bytes);
+        let rent = quote.rent.iter().map(|rent| rent.scaled(1, quote.kept.into()));
+        let costs = rent.chain(quote.first_egress.iter().cloned());
+        let up_to = CostEstimate::sum(costs.map(|cost| cost.scaled(size_bytes, quote.size_bytes)));
+
+        Ok(self.set_copies(&entry, DEFAULT_COPIES, Some(up_to)).await?)
     }
 
     /// Adds a stored snapshot to the catalogue, unless it is there. Returns false while its host does not respond.

@@ -222,6 +222,9 @@ impl Hosting {
             None => self.parts.backends.pools_of(&hosted.backend),
         };
         (status.is_shared, status.used_bytes) = (report.is_shared, report.used_bytes);
+        if let Some(backend) = self.parts.backends.get(&hosted.backend) {
+            status.is_read_by_task = backend.capabilities().by_runner;
+        }
         hosted.source = report.source.to_string_lossy().into_owned();
     }
 
@@ -352,6 +355,13 @@ impl Hosting {
             // A cascade's round may have dealt with it meanwhile.
             let Some(mut hosted) = self.find(None, id)?.filter(is_due) else { continue };
             hosted.rent.is_due |= is_first;
+
+            // A restore brings back the files of a volume that was deleted after the backup.
+            let is_local = hosted.status.host.is_none();
+            if hosted.status.state == VolumeState::Deleted && is_local && std::path::Path::new(&hosted.source).is_dir()
+            {
+                hosted.status.state = VolumeState::Deleting;
+            }
             if hosted.status.state == VolumeState::Deleted && !hosted.rent.is_due {
                 HOSTED_VOLUMES.remove(&self.parts.records, &id).await.map_err(failed)?;
                 continue;

@@ -138,7 +138,7 @@ impl LossWatch {
             let cause = problem.map(|problem| format!(": {problem:.300}")).unwrap_or_default();
             let summary = format!("volume {name} of project {project} {what}{cause}");
             let next_step = "Ask its region's operator whether it can return. If not, `causeway volume move --snapshot` \
-                restores it elsewhere.";
+                restores it elsewhere. A workspace's next start restores a lost home.";
             let fault = Fault::new(&format!("{project}/{name}"), summary, next_step, tasks);
             faults.push(fault.owned_by(&project, Some(&owned.created_by)));
         }

@@ -22,6 +22,7 @@ use node_api::volumes::{NewVolume, VolumeState, VolumeView};
 use node_mesh::CallError;
 use node_storage::{Table, tables};
 use node_tasks::places::{Policy, forget_volume};
+use node_tasks::spending::Spend;
 use node_telemetry::background::{self, Ticks};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -61,7 +62,7 @@ pub(crate) struct Owned {
     synced_at: Timestamp,
     rent: Rent,
     pub created_by: String,
-    created_at: Timestamp,
+    pub created_at: Timestamp,
 }
 
 enum SyncError {
@@ -160,7 +161,7 @@ impl Volumes {
         Ok(kept.map(|(_, owned)| owned.wanted_bytes).collect())
     }
 
-    fn view(&self, (project, name): &Key, owned: &Owned) -> VolumeView {
+    pub(crate) fn view(&self, (project, name): &Key, owned: &Owned) -> VolumeView {
         let (members, mut view) = (&self.parts.members, owned.status.view(owned.id));
         (view.project, view.name) = (project.clone(), name.clone());
         (view.origin, view.region) = (members.region(self.parts.mesh.me()), members.region(owned.member));
@@ -216,7 +217,7 @@ impl Volumes {
     }
 
     /// Checks that the project's quota has room for `more` bytes.
-    fn check_quota(&self, project: &str, more: u64) -> Result<(), ApiError> {
+    pub(crate) fn check_quota(&self, project: &str, more: u64) -> Result<(), ApiError> {
         let (holder, region) = (Holder::Project(project.to_owned()), self.parts.members.region(self.parts.mesh.me()));
         holder.check(&self.parts.records, &self.sizes_of(project)?, more, (project, &region)).map_err(refused)
     }
@@ -284,39 +285,38 @@ impl Volumes {
         Err(error.hint(format!("See `causeway volume get {name}`, or choose another name.")))
     }
 
-    /// Makes the checks of [`Self::create`], and returns the volume that it would create.
-    pub async fn preview(&self, owner: &Owner<'_>, new: NewVolume) -> Result<VolumeView, ApiError> {
-        let owned = self.quote(owner, &new).await?;
-        self.check_quota(owner.project, new.size_bytes)?;
-        self.check_funds(&spending::of_new(owner, &new.name, &owned.status)).await?;
-        Ok(self.view(&(owner.project.to_owned(), new.name), &owned))
-    }
-
-    /// Creates a volume. If its region or backend stops responding, it is returned as `creating`.
-    pub async fn create(&self, owner: &Owner<'_>, new: NewVolume) -> Result<VolumeView, ApiError> {
-        let name = new.name.clone();
-        self.create_as(owner, new, &name).await
-    }
-
-    /// Like [`Self::create`]. An approval is for the name `shown_as`.
+    /// Creates a volume without a quote for its snapshots. An approval is for the name `shown_as`.
     pub(crate) async fn create_as(
         &self,
         owner: &Owner<'_>,
         new: NewVolume,
         shown_as: &str,
     ) -> Result<VolumeView, ApiError> {
-        let (key, mut owned) = ((owner.project.to_owned(), new.name.clone()), self.quote(owner, &new).await?);
+        let owned = self.quote(owner, &new).await?;
+        let spend = spending::of_new(owner, shown_as, &owned.status);
+        self.create_quoted(owner, &new.name, owned, &spend).await
+    }
+
+    /// Creates the volume of a [quote](Self::quote). If its region or backend stops responding, it is `creating`.
+    pub(crate) async fn create_quoted(
+        &self,
+        owner: &Owner<'_>,
+        name: &str,
+        mut owned: Owned,
+        spend: &Spend,
+    ) -> Result<VolumeView, ApiError> {
+        let key = (owner.project.to_owned(), name.to_owned());
         let _turn = self.turns.take(owned.id).await;
         let _reservation;
         {
             let _admitting = self.admitting.lock().await;
-            self.check_name(owner.project, &new.name)?;
-            self.check_quota(owner.project, new.size_bytes)?;
-            _reservation = self.parts.negotiation.reserve(&spending::of_new(owner, shown_as, &owned.status)).await?;
+            self.check_name(owner.project, name)?;
+            self.check_quota(owner.project, owned.wanted_bytes)?;
+            _reservation = self.parts.negotiation.reserve(spend).await?;
             self.store(&key, &owned).await?;
         }
         if let Some(accounts) = &self.parts.accounts {
-            accounts.label_volume(owned.id, &new.name, owner.user).await?;
+            accounts.label_volume(owned.id, name, owner.user).await?;
         }
         if let Err(SyncError::Refused(reason)) = self.sync(&key, &mut owned).await {
             owned.is_deleting = true;
@@ -394,7 +394,7 @@ impl Volumes {
     }
 
     /// Deletes a volume and its files, unless a run uses it.
-    pub async fn delete(&self, project: &str, name: &str) -> Result<(), ApiError> {
+    pub(crate) async fn delete(&self, project: &str, name: &str) -> Result<(), ApiError> {
         let key = (project.to_owned(), name.to_owned());
         let (mut owned, _turn) = self.lock(&key).await?;
         owned.is_deleting = true;

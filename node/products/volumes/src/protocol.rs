@@ -50,6 +50,8 @@ pub(crate) struct Status {
     /// The server class of `host`.
     pub class: Option<String>,
     pub is_shared: bool,
+    /// Whether its snapshots need a task, because its backend is a platform.
+    pub is_read_by_task: bool,
     pub price_hour_micro: u64,
     pub currency: String,
     /// The number of the period that is being charged.

@@ -5,6 +5,7 @@ mod restrictions;
 
 use crate::Volumes;
 use crate::quotas::Holder;
+use crate::snapshots::Snapshots;
 use axum::extract::State;
 use axum::http::StatusCode;
 use cpi::ids::TaskId;
@@ -57,17 +58,20 @@ struct CreateQuery {
     responses((status = 200, description = "A page", body = Page<VolumeView>)))]
 async fn list(
     State(state): State<AppState>,
-    Service(volumes): Service<Volumes>,
+    Service(snapshots): Service<Snapshots>,
     creator: Creator,
     Query(query): Query<PageQuery>,
 ) -> Result<Json<Page<VolumeView>>, ApiError> {
     let project = creator.owner(&state, Permission::View)?.project;
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("volumes\n{project}"))?;
-    volumes.refresh(project).await?;
-    Ok(Json(page.cut(volumes.list(project)?, |volume| volume.name.clone())))
+    snapshots.volumes.refresh(project).await?;
+
+    let mut page = page.cut(snapshots.volumes.list(project)?, |volume| volume.name.clone());
+    page.items = page.items.into_iter().map(|volume| snapshots.with_protection(volume)).collect();
+    Ok(Json(page))
 }
 
-/// Creates a lasting volume. It is charged until it is deleted.
+/// Creates a lasting volume. It and its automatic snapshots are charged until it is deleted.
 #[utoipa::path(post, path = "/v1/volumes", tag = "volumes", request_body = NewVolume,
     params(CreateQuery),
     responses(
@@ -75,16 +79,16 @@ async fn list(
         (status = 200, description = "The result of a dry run", body = VolumeView)))]
 async fn create(
     State(state): State<AppState>,
-    volumes: Result<Service<Volumes>, ApiError>,
+    snapshots: Result<Service<Snapshots>, ApiError>,
     creator: Creator,
     Query(query): Query<CreateQuery>,
     Json(new): Json<NewVolume>,
 ) -> Result<(StatusCode, Json<VolumeView>), ApiError> {
-    let (owner, Service(volumes)) = (creator.owner(&state, Permission::Submit)?, volumes?);
+    let (owner, Service(snapshots)) = (creator.owner(&state, Permission::Submit)?, snapshots?);
     if query.dry_run {
-        return Ok((StatusCode::OK, Json(volumes.preview(&owner, new).await?)));
+        return Ok((StatusCode::OK, Json(snapshots.preview_volume(&owner, &new).await?)));
     }
-    Ok((StatusCode::CREATED, Json(volumes.create(&owner, new).await?)))
+    Ok((StatusCode::CREATED, Json(snapshots.create_volume(&owner, &new).await?)))
 }
 
 /// Returns a volume, after asking its region for its state and use.
@@ -93,11 +97,12 @@ async fn create(
     responses((status = 200, description = "The volume", body = VolumeView)))]
 async fn get(
     State(state): State<AppState>,
-    Service(volumes): Service<Volumes>,
+    Service(snapshots): Service<Snapshots>,
     creator: Creator,
     Path(name): Path<String>,
 ) -> Result<Json<VolumeView>, ApiError> {
-    Ok(Json(volumes.get(creator.owner(&state, Permission::View)?.project, &name).await?))
+    let volume = snapshots.volumes.get(creator.owner(&state, Permission::View)?.project, &name).await?;
+    Ok(Json(snapshots.with_protection(volume)))
 }
 
 /// Grows a volume, which then has its pool's current price.
@@ -106,16 +111,19 @@ async fn get(
     responses((status = 200, description = "The volume", body = VolumeView)))]
 async fn resize(
     State(state): State<AppState>,
-    volumes: Result<Service<Volumes>, ApiError>,
+    snapshots: Result<Service<Snapshots>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
     Json(size): Json<VolumeSize>,
 ) -> Result<Json<VolumeView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
-    Ok(Json(volumes?.0.resize_for(Some(owner.user), owner.project, &name, size.size_bytes).await?))
+    let Service(snapshots) = snapshots?;
+
+    let volume = snapshots.volumes.resize_for(Some(owner.user), owner.project, &name, size.size_bytes).await?;
+    Ok(Json(snapshots.with_protection(volume)))
 }
 
-/// Deletes a volume and its files. Refused while an open task, a service or a workspace uses it.
+/// Deletes a volume, its files and its automatic snapshots. Refused while an open task, a service or a workspace uses it.
 #[utoipa::path(delete, path = "/v1/volumes/{volume}", tag = "volumes",
     params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`"), RemovalQuery),
     responses((status = 204, description = "Done")))]
@@ -123,14 +131,15 @@ async fn delete(
     removal: Removal,
     Query(query): Query<RemovalQuery>,
     State(state): State<AppState>,
-    Service(volumes): Service<Volumes>,
+    Service(snapshots): Service<Snapshots>,
     creator: Creator,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
     let project = creator.owner(&state, Permission::Cancel)?.project;
+    snapshots.make_way(project, &name).await?;
     removal.prepare(Kind::Volume.in_project(project, &name), query.mode()).await?;
 
-    volumes.delete(project, &name).await?;
+    snapshots.delete_volume(project, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -243,18 +252,18 @@ async fn set_partner_quota(
     volumes.set_quota(Holder::Partner(member), change).await
 }
 
-/// Returns what a new volume costs each day, and whether the project's limits and rule for approvals allow it.
+/// Returns what a new volume and its automatic snapshots cost each day, and whether the project's limits and rule for approvals allow it.
 #[utoipa::path(post, path = "/v1/volumes:estimate", tag = "estimates", request_body = NewVolume,
     responses((status = 200, description = "The estimate", body = EstimateView)))]
 async fn volume(
     State(state): State<AppState>,
-    volumes: Result<Service<Volumes>, ApiError>,
+    snapshots: Result<Service<Snapshots>, ApiError>,
     creator: Creator,
     Json(new): Json<NewVolume>,
 ) -> Result<Json<EstimateView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
-    let Service(volumes) = volumes?;
+    let Service(snapshots) = snapshots?;
 
-    let spend = volumes.price(&owner, &new).await?;
-    Ok(Json(volumes.parts.negotiation.estimate(&spend).await))
+    let spend = snapshots.price_volume(&owner, &new).await?;
+    Ok(Json(snapshots.volumes.parts.negotiation.estimate(&spend).await))
 }

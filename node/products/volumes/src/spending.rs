@@ -4,9 +4,8 @@ use crate::Volumes;
 use crate::protocol::Status;
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::Owner;
-use node_api::problem::ApiError;
 use node_api::spending::{CostEstimate, SpendKind};
-use node_api::volumes::{NewVolume, VolumeView};
+use node_api::volumes::VolumeView;
 use node_tasks::spending::{Payer, Spend};
 
 /// A new volume at the price that its region has named.
@@ -28,11 +27,6 @@ pub(crate) fn of_growth(volume: &VolumeView, user: Option<&str>, more_bytes: u64
 }
 
 impl Volumes {
-    /// Asks the volume's region for its price.
-    pub async fn price(&self, owner: &Owner<'_>, new: &NewVolume) -> Result<Spend, ApiError> {
-        Ok(of_new(owner, &new.name, &self.quote(owner, new).await?.status))
-    }
-
     /// Fails if the project's hard limits do not cover `spend`. Nothing is reserved.
     pub(crate) async fn check_funds(&self, spend: &Spend) -> Result<(), Reason> {
         let refusal = self.parts.negotiation.estimate(spend).await.refusal;

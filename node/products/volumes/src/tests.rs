@@ -1,5 +1,6 @@
 //! A volume's owner and its host on paused time, each with its loops, its records and billing.
 
+mod automatic;
 mod snapshots;
 
 use crate::hosting::HOSTED_VOLUMES;
@@ -56,7 +57,7 @@ impl Region {
     async fn create(&self) -> VolumeView {
         let mut new = NewVolume::new(NAME, GIB);
         new.region = Some("host".into());
-        self.volumes.create(&Owner { user: "ada", project: PROJECT }, new).await.unwrap()
+        self.volumes.create_as(&Owner { user: "ada", project: PROJECT }, new, NAME).await.unwrap()
     }
 
     /// Deletes the volume, and lets the regions agree on its last receipt.

@@ -111,6 +111,9 @@ impl Workspaces {
         if row.submission.is_some() {
             return self.resume(key).await;
         }
+        if row.awaited_start.is_some() {
+            return self.start_if_recovered(key).await;
+        }
         let Some(id) = row.task else { return Ok(()) };
         let task = self.task_of(row)?;
         let state = state_of(task.as_ref());

@@ -21,6 +21,7 @@ use node_http::extract::{Json, Path, Query, Service};
 use node_http::idempotency::answer_once;
 use node_http::state::AppState;
 use node_tasks::routes::DocumentBody;
+use node_volumes::snapshots::Snapshots;
 use serde_json::{Value, json};
 use utoipa_axum::router::OpenApiRouter;
 
@@ -70,6 +71,7 @@ async fn list(
 async fn create(
     State(state): State<AppState>,
     workspaces: Result<Service<Workspaces>, ApiError>,
+    snapshots: Result<Service<Snapshots>, ApiError>,
     creator: Creator,
     Json(new): Json<NewWorkspace>,
 ) -> Result<(StatusCode, Json<WorkspaceView>), ApiError> {
@@ -78,6 +80,7 @@ async fn create(
     let key = key_of(&owner, new.name.clone());
     let definition = define(&state, &new.name, document_of(&new), new.spec.idle_after_s)?;
     let Service(workspaces) = workspaces?;
+    let Service(snapshots) = snapshots?;
     if workspaces.row(&key).is_ok() {
         let error = ApiError::new(Code::Conflict, format!("workspace {} already exists", new.name));
         return Err(error.hint(format!("Run `causeway workspace start {}`, or choose another name.", new.name)));
@@ -92,11 +95,11 @@ async fn create(
     }
     let volume = place_volume(&state, &workspaces, &owner, &new, &definition.document).await?;
     let task = definition.task.clone();
-    workspaces.create(&owner, &key, volume, definition).await?;
+    workspaces.create(&snapshots, &owner, &key, volume, definition).await?;
 
     let promotions = workspaces.tasks.begin_promotions(&key.0, &task).await;
     if let Err(error) = workspaces.start(&owner, &key, task, false).await {
-        if workspaces.delete(&key).await.is_ok() {
+        if workspaces.delete(&snapshots, &key).await.is_ok() {
             workspaces.tasks.undo_promotions(promotions).await;
         }
         return Err(error);
@@ -104,13 +107,14 @@ async fn create(
     Ok((StatusCode::CREATED, Json(workspaces.get(&key)?)))
 }
 
-/// Returns what a new workspace costs: one start up to its time limit, and its home each day. Its inputs need not be
-/// uploaded.
+/// Returns what a new workspace costs: one start up to its time limit, and its home with its snapshots each day. Its
+/// inputs need not be uploaded.
 #[utoipa::path(post, path = "/v1/workspaces:estimate", tag = "estimates", request_body = NewWorkspace,
     responses((status = 200, description = "The estimate", body = EstimateView)))]
 async fn workspace(
     State(state): State<AppState>,
     workspaces: Result<Service<Workspaces>, ApiError>,
+    snapshots: Result<Service<Snapshots>, ApiError>,
     creator: Creator,
     Json(new): Json<NewWorkspace>,
 ) -> Result<Json<EstimateView>, ApiError> {
@@ -120,6 +124,7 @@ async fn workspace(
     validated(&state, &new.name, &document, false)?;
 
     let Service(workspaces) = workspaces?;
+    let Service(snapshots) = snapshots?;
     let (mut fields, is_choosy) = placing_fields(&workspaces, &owner, &new, &document)?;
     if !is_choosy && new.region.is_none() {
         fields["placement"]["regions"] = json!([state.region().as_str()]);
@@ -132,7 +137,7 @@ async fn workspace(
 
     // Otherwise only the offers at its creation decide where the home is.
     let has_place = new.region.is_some() || !is_choosy;
-    if has_place && let Ok(home) = workspaces.volumes.price(&owner, &home_of(&new)).await {
+    if has_place && let Ok(home) = snapshots.price_volume(&owner, &home_of(&new)).await {
         let of_home = spending.estimate(&home).await;
         home.costs.into_iter().for_each(|cost| spend.add_cost(cost));
 
@@ -328,13 +333,15 @@ async fn extend(
     answer_once(state.repeats(), &headers, "extend-workspace", &request, StatusCode::OK, || extension).await
 }
 
-/// Starts a stopped workspace. For one that has been started, the idle time begins again.
+/// Starts a stopped workspace. For one that has been started, the idle time begins again. A lost home is first restored
+/// from its newest snapshot.
 #[utoipa::path(post, path = "/v1/workspaces/{workspace}/start", tag = "workspaces", request_body = StartWorkspace,
     params(("workspace" = String, Path, description = "The workspace's name")),
     responses((status = 200, description = "Starting or running", body = WorkspaceView)))]
 async fn start(
     State(state): State<AppState>,
     workspaces: Result<Service<Workspaces>, ApiError>,
+    snapshots: Result<Service<Snapshots>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
     Json(options): Json<StartWorkspace>,
@@ -342,7 +349,7 @@ async fn start(
     let (owner, Service(workspaces)) = (creator.owner(&state, Permission::Submit)?, workspaces?);
     let key = key_of(&owner, name);
     let task = validated(&state, &key.1, &workspaces.row(&key)?.document, options.without_chips)?;
-    workspaces.start(&owner, &key, task, options.without_chips).await?;
+    workspaces.start_or_recover(&snapshots?.0, &owner, &key, task, options.without_chips).await?;
     Ok(Json(workspaces.get(&key)?))
 }
 
@@ -361,7 +368,7 @@ async fn stop(
     Ok(Json(workspaces.get(&key)?))
 }
 
-/// Deletes a stopped workspace, its home volume and the files in it.
+/// Deletes a stopped workspace, its home volume, the files in it and their automatic snapshots.
 #[utoipa::path(delete, path = "/v1/workspaces/{workspace}", tag = "workspaces",
     params(("workspace" = String, Path, description = "The workspace's name"), RemovalQuery),
     responses((status = 204, description = "Deleted")))]
@@ -370,12 +377,14 @@ async fn delete(
     Query(query): Query<RemovalQuery>,
     State(state): State<AppState>,
     Service(workspaces): Service<Workspaces>,
+    Service(snapshots): Service<Snapshots>,
     creator: Creator,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
     let key = key_of(&creator.owner(&state, Permission::Cancel)?, name);
+    snapshots.make_way(&key.0, &volume_of(&key.1)).await?;
     removal.prepare(Kind::Workspace.in_project(&key.0, &key.1), query.mode()).await?;
 
-    workspaces.delete(&key).await?;
+    workspaces.delete(&snapshots, &key).await?;
     Ok(StatusCode::NO_CONTENT)
 }

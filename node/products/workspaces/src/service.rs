@@ -3,6 +3,7 @@
 use crate::idle::Monitor;
 use crate::limit::{self, Renewal, Warned};
 use crate::names::Names;
+use crate::recovery::AwaitedStart;
 use crate::spec::{self, Document};
 use crate::task::volume_of;
 use adapter_contract::sync::lock;
@@ -24,6 +25,7 @@ use node_tasks::service::{TaskError, TaskService};
 use node_telemetry::background;
 use node_telemetry::trace::TraceId;
 use node_volumes::Volumes;
+use node_volumes::snapshots::Snapshots;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -57,6 +59,11 @@ pub(crate) struct Row {
     pub submission: Option<Submission>,
     #[serde(default)]
     pub renewal: Option<Renewal>,
+    #[serde(default)]
+    pub awaited_start: Option<AwaitedStart>,
+    /// Why that start was not made.
+    #[serde(default)]
+    pub start_problem: Option<String>,
 }
 
 impl Row {
@@ -197,6 +204,14 @@ impl Workspaces {
         view.document = row.document;
         (view.project, view.name, view.volume) = (key.0.clone(), key.1.clone(), volume_of(&key.1));
         (view.task, view.region, view.spec) = (row.task.map(|id| id.to_string()), row.region, row.spec);
+        if let Some(awaited) = row.awaited_start {
+            view.state = WorkspaceState::Starting;
+            view.detail = Some(awaited.detail);
+            view.task = None;
+        } else if row.start_problem.is_some() {
+            view.detail = row.start_problem;
+        }
+
         // Its volume may have moved.
         if let Some(region) = self.volumes.region_of(&key.0, &view.volume) {
             view.region = region;
@@ -229,13 +244,14 @@ impl Workspaces {
     /// Creates the volume, whose name makes the workspace's unique, and a stopped workspace.
     pub(crate) async fn create(
         &self,
+        snapshots: &Snapshots,
         owner: &Owner<'_>,
         key: &Key,
         volume: NewVolume,
         definition: Definition,
     ) -> Result<(), ApiError> {
         let spec = definition.spec(&key.1)?;
-        let region = self.volumes.create(owner, volume).await?.region;
+        let region = snapshots.create_volume(owner, &volume).await?.region;
         let row = Row {
             spec,
             document: definition.document,
@@ -248,6 +264,8 @@ impl Workspaces {
             was_idle: false,
             submission: None,
             renewal: None,
+            awaited_start: None,
+            start_problem: None,
         };
         self.store(key, &row).await
     }
@@ -328,6 +346,18 @@ impl Workspaces {
     ) -> Result<(), ApiError> {
         let submission = self.submission(owner, key, document.clone()).await?;
         let _changing = self.changing.lock().await;
+        self.start_resolved(owner, key, &document, submission, without_chips).await
+    }
+
+    /// The caller holds `changing`.
+    pub(crate) async fn start_resolved(
+        &self,
+        owner: &Owner<'_>,
+        key: &Key,
+        document: &TaskDocument,
+        submission: Submission,
+        without_chips: bool,
+    ) -> Result<(), ApiError> {
         let mut row = self.row(key)?;
         self.submit(key, &mut row).await?;
         let conflict = |detail: &str, hint: &str| Err(ApiError::new(Code::Conflict, detail).hint(hint));
@@ -343,10 +373,12 @@ impl Workspaces {
             }
         }
 
-        let mut approval = self.tasks.reserve_runs(owner, SpendKind::Workspace, &document, 1).await?;
-        row.pin = Some(self.tasks.pin_workspace(row.pin, &document).await?);
+        let mut approval = self.tasks.reserve_runs(owner, SpendKind::Workspace, document, 1).await?;
+        row.pin = Some(self.tasks.pin_workspace(row.pin, document).await?);
         row.submission = Some(submission);
         row.renewal = None;
+        row.awaited_start = None;
+        row.start_problem = None;
         (row.without_chips, row.was_idle) = (without_chips, false);
         self.store(key, &row).await?;
         self.submit(key, &mut row).await?;
@@ -386,6 +418,10 @@ impl Workspaces {
         let changing = self.changing.lock().await;
         let mut row = self.row(key)?;
         self.submit(key, &mut row).await?;
+        if idle.is_none() && row.awaited_start.take().is_some() {
+            self.store(key, &row).await?;
+        }
+
         let is_open = state_of(self.task_of(&row)?.as_ref()) != WorkspaceState::Stopped;
         if idle.is_none_or(|idle| Some(idle) == row.task) && row.renewal.take().is_some() {
             self.store(key, &row).await?;
@@ -400,14 +436,14 @@ impl Workspaces {
         Ok(())
     }
 
-    /// Deletes a stopped workspace and its volume.
-    pub(crate) async fn delete(&self, key: &Key) -> Result<(), ApiError> {
+    /// Deletes a stopped workspace and its volume, with that volume's automatic snapshots.
+    pub(crate) async fn delete(&self, snapshots: &Snapshots, key: &Key) -> Result<(), ApiError> {
         let _changing = self.changing.lock().await;
         if self.get(key)?.state != WorkspaceState::Stopped {
             let error = ApiError::new(Code::Conflict, format!("workspace {} has not stopped", key.1));
             return Err(error.hint(format!("Run `causeway workspace stop {}` first.", key.1)));
         }
-        match self.volumes.delete(&key.0, &volume_of(&key.1)).await {
+        match snapshots.delete_volume(&key.0, &volume_of(&key.1)).await {
             Err(error) if error.code != Code::NotFound => return Err(error),
             _ => WORKSPACES.remove(&self.records, key).await.map_err(failed)?,
         }

@@ -6,8 +6,10 @@ use consensus_core::admission::TaskKind;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::task::job::TaskDocument;
+use node_api::access::Owner;
 use node_api::datasets::DatasetView;
 use node_api::problem::{ApiError, Code};
+use node_api::spending::{CostEstimate, SpendKind};
 use node_api::volume_snapshots::{SnapshotOrder, SnapshotPrice, VolumeSnapshotSettings};
 use node_datasets::Datasets;
 use node_dependencies::{Dependencies, Kind};
@@ -65,6 +67,14 @@ impl SnapshotPorts for Ports {
         Ok(if is_done { TaskOutcome::Succeeded } else { TaskOutcome::Open })
     }
 
+    async fn is_open(&self, task: TaskId) -> Result<bool, ApiError> {
+        Ok(self.tasks.is_volume_user_open(task).await?)
+    }
+
+    async fn price_task(&self, owner: &Owner<'_>, task: &TaskDocument) -> Result<Vec<CostEstimate>, ApiError> {
+        Ok(self.tasks.price(owner, SpendKind::Task, task, 1).await?.costs)
+    }
+
     async fn admit(
         &self,
         order: &SnapshotOrder,
@@ -101,6 +111,14 @@ impl SnapshotPorts for Ports {
         user: &str,
     ) -> Result<bool, ApiError> {
         self.datasets.claim_snapshot(order, settings, user).await
+    }
+
+    async fn discard(&self, order: &SnapshotOrder) -> Result<(), Reason> {
+        self.datasets.discard_snapshot(order).await
+    }
+
+    async fn replicate(&self, project: &str, reference: &str, quote: &SnapshotPrice) -> Result<(), ApiError> {
+        self.datasets.replicate_snapshot(project, reference, quote).await
     }
 
     fn versions(&self, project: &str, dataset: &str) -> Result<Vec<DatasetView>, ApiError> {

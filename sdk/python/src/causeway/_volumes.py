@@ -42,7 +42,7 @@ class Volumes:
         return Volume.parse(self._connection.call("POST", "/v1/volumes", json=body, params={"dry_run": dry_run}))
 
     def estimate(self, name: str, size_gib: float, *, region: str | None = None, pool: str | None = None) -> Estimate:
-        """Returns what `create` would cost each day, and whether the project's limits allow it."""
+        """Returns what `create` would cost each day with its automatic snapshots, and whether the limits allow it."""
         body = {"name": name, "size_bytes": _bytes(size_gib), "region": region, "pool": pool}
         return estimate(self._connection, "volumes", body)
 
@@ -55,7 +55,10 @@ class Volumes:
         return Volume.parse(self._connection.call("PATCH", _path(name), json={"size_bytes": _bytes(size_gib)}))
 
     def delete(self, name: str, *, cascade: bool = False) -> None:
-        """Deletes a volume and its files. Raises `ApiError` while something needs it, unless `cascade` ends that."""
+        """Deletes a volume, its files and its automatic snapshots.
+
+        Raises `ApiError` while something needs it, unless `cascade` ends that.
+        """
         self._connection.remove(_path(name), cascade=cascade)
 
     def snapshots(self, name: str) -> list[Dataset]:
@@ -67,10 +70,15 @@ class Volumes:
         self._follow(name, self._connection.call("POST", _path(name) + "/snapshots"))
         return self.snapshots(name)[-1]
 
+    def estimate_snapshots(self, name: str) -> Json:
+        """Returns the most that a volume's automatic snapshots cost at today's prices."""
+        return self._connection.call("POST", _path(name) + "/snapshots:estimate", json={"automatic": True})
+
     def configure_snapshots(
         self,
         name: str,
         *,
+        automatic: bool = False,
         every_s: int | None = None,
         keep: int | None = None,
         copies: int | None = None,
@@ -78,8 +86,12 @@ class Volumes:
         classification: str | None = None,
         image: str | None = None,
     ) -> None:
-        """Changes the given settings of a volume's snapshots. `every_s=0` ends their schedule."""
-        schedule = {"every_s": every_s, "keep": keep, "copies": copies, "image": image}
+        """Changes the given settings of a volume's snapshots.
+
+        `every_s` replaces the automatic ones by a schedule, and 0 turns them off. `automatic` returns to them, and
+        confirms the price of `estimate_snapshots`.
+        """
+        schedule = {"automatic": automatic, "every_s": every_s, "keep": keep, "copies": copies, "image": image}
         areas = [residency] if isinstance(residency, str) else residency
         body = {**schedule, "residency": areas, "classification": classification}
         self._connection.call("PATCH", _path(name) + "/snapshot-settings", json=body)

@@ -4,13 +4,15 @@ use super::{COLUMNS, path, show};
 use crate::client::Extra;
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column};
-use crate::{Context, Reply, confirm};
+use crate::{Context, Reply, confirm, spending};
 use clap::{ArgGroup, Args, Subcommand};
 use cpi::units::{ByteSize, DurationText};
 use node_api::spending::{CostEstimate, costs_in_words};
 use node_api::volume_snapshots::{
-    SnapshotPrice, VolumeActivity, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView,
+    SnapshotPrice, VolumeActivity, VolumeCopies, VolumeMove, VolumeProtection, VolumeSnapshotSettings,
+    VolumeSnapshotsView,
 };
+use node_api::volumes::{NewVolume, VolumeView};
 use reqwest::Method;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -28,7 +30,7 @@ const SNAPSHOT_COLUMNS: &[Column] = &[
 /// The `volume` subcommands for snapshots.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Takes a snapshot of a volume, also while tasks use it, or schedules snapshots.
+    /// Takes a snapshot of a volume, also while tasks use it, or replaces its automatic snapshots by a schedule.
     #[command(
         after_help = "Examples:\n  causeway volume snapshot home\n  causeway volume snapshot home --every 1d --keep 7"
     )]
@@ -60,10 +62,11 @@ pub enum SnapshotCommand {
 pub struct SnapshotArgs {
     /// The volume's name.
     name: String,
-    /// Take one at this interval, such as 6h or 1d; `off` ends the schedule.
-    #[arg(long, value_name = "DURATION", value_parser = interval_s)]
-    every: Option<u64>,
-    /// How many scheduled snapshots to keep. Default: 7.
+    /// Take one at this interval, such as 6h or 1d. `off` takes none. `auto`, the default, takes one a day while the
+    /// volume changes, and one when its workspace stops; naming it confirms today's price.
+    #[arg(long, value_name = "DURATION", value_parser = schedule)]
+    every: Option<Schedule>,
+    /// How many scheduled snapshots to keep. Default: 7, or 2 automatic ones.
     #[arg(long, value_name = "COUNT")]
     keep: Option<u32>,
     /// From now on, store each in this many regions: 1 or 2. Default: 2.
@@ -84,6 +87,16 @@ pub struct SnapshotArgs {
     /// Only show what the snapshot or the schedule would cost.
     #[arg(long)]
     dry_run: bool,
+    /// Do not ask to confirm the price of `--every auto`.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Schedule {
+    Automatic,
+    /// 0 for no snapshots.
+    EverySeconds(u64),
 }
 
 /// Arguments of `volume move`.
@@ -119,11 +132,36 @@ pub struct Waiting {
     yes: bool,
 }
 
-fn interval_s(text: &str) -> Result<u64, String> {
-    if text == "off" {
-        return Ok(0);
+fn schedule(text: &str) -> Result<Schedule, String> {
+    match text {
+        "auto" => Ok(Schedule::Automatic),
+        "off" => Ok(Schedule::EverySeconds(0)),
+        _ => {
+            let every = text.parse::<DurationText>().map_err(|error| error.to_string())?;
+            Ok(Schedule::EverySeconds(every.ms.div_ceil(1000)))
+        }
     }
-    text.parse::<DurationText>().map(|every| every.ms.div_ceil(1000)).map_err(|error| error.to_string())
+}
+
+pub(super) fn copies_text(copies: VolumeCopies) -> &'static str {
+    match copies {
+        VolumeCopies::Empty => "empty",
+        VolumeCopies::OneCopy => "one copy",
+        VolumeCopies::OtherMachine => "two machines",
+        VolumeCopies::OtherRegion => "two regions",
+    }
+}
+
+/// When a volume's automatic snapshots are taken, and what they cost.
+pub(crate) fn automatic_text(protection: &VolumeProtection) -> String {
+    let when = "snapshots: automatic, daily while it changes and when its workspace stops";
+    match &protection.costs[..] {
+        _ if !protection.quoted => {
+            format!("{when}; only where that is free, until you confirm a price with `--every auto`")
+        }
+        [] => format!("{when}; no charge"),
+        costs => format!("{when}; {} if it is full, and all of it changes once a day", costs_in_words(costs)),
+    }
 }
 
 impl SnapshotCommand {
@@ -148,21 +186,37 @@ async fn read(context: &Context, name: &str) -> Result<Reply<VolumeSnapshotsView
 }
 
 async fn snapshot(context: &Context, arguments: SnapshotArgs) -> Result<(), CliError> {
-    let SnapshotArgs { name, every, keep, copies, residency, classification, image, detach, dry_run } = arguments;
+    let SnapshotArgs { name, every, keep, copies, residency, classification, image, detach, dry_run, yes } = arguments;
     let client = context.client()?;
 
     let residency = residency.map(|areas| areas.iter().map(|area| area.to_uppercase()).collect());
-    let change = VolumeSnapshotSettings { every_s: every, keep, copies, residency, classification, image };
+    let automatic = every == Some(Schedule::Automatic);
+    let every_s = match every {
+        Some(Schedule::EverySeconds(seconds)) => Some(seconds),
+        _ => None,
+    };
+    let change = VolumeSnapshotSettings { automatic, every_s, keep, copies, residency, classification, image };
     let takes_one = every.is_none() && keep.is_none();
     if dry_run {
-        let change = VolumeSnapshotSettings { every_s: if takes_one { Some(0) } else { every }, ..change };
+        let change = VolumeSnapshotSettings { every_s: if takes_one { Some(0) } else { every_s }, ..change };
         return preview(context, &name, &change).await;
+    }
+
+    if automatic {
+        let route = format!("{}/snapshots:estimate", path(&name));
+        let price: Reply<SnapshotPrice> = client.post_as(&route, &change).await?;
+        context.output.say(price_text(&price));
+
+        let costs = price.day_costs();
+        if !costs.is_empty() {
+            confirm(&format!("pay up to {} for the snapshots of the volume {name}", costs_in_words(&costs)), yes)?;
+        }
     }
 
     if change != VolumeSnapshotSettings::default() {
         let route = format!("{}/snapshot-settings", path(&name));
         let changed: Reply<VolumeSnapshotsView> = client.call_as(Method::PATCH, &route, Extra::json(&change)).await?;
-        if let Some(price) = &changed.price {
+        if let Some(price) = changed.price.as_ref().filter(|_| !automatic) {
             context.output.say(price_text(price));
         }
     }
@@ -206,6 +260,9 @@ fn price_text(price: &SnapshotPrice) -> String {
         let most = costs_in_words(&price.later_egress);
         lines.push(format!("recurring cost: egress for what changes between snapshots; {most} if all {size} do"));
     }
+    if !price.task.is_empty() {
+        lines.push(format!("cost: up to {} for the task that takes each snapshot", costs_in_words(&price.task)));
+    }
 
     if !price.priced {
         lines.push("cost: a region named no price, so there may be further charges".to_owned());
@@ -220,6 +277,15 @@ async fn relocate(context: &Context, name: &str, request: VolumeMove, waiting: W
         confirm(&format!("replace all files of the volume {name} with those of snapshot {snapshot}"), waiting.yes)?;
     }
     let client = context.client()?;
+    if request.region.is_some()
+        && let Ok(volume) = client.get_as::<VolumeView>(&path(name), Vec::new()).await
+    {
+        let mut there = NewVolume::new(format!("{name:.20}-move"), volume.size_bytes);
+        there.region.clone_from(&request.region);
+        there.pool.clone_from(&request.pool);
+        spending::announce(&client, &context.output, "volumes", &there).await;
+    }
+
     client.call(Method::POST, &format!("{}/move", path(name)), Extra::json(&request)).await?;
     if waiting.detach {
         return list(context, &read(context, name).await?);
@@ -275,6 +341,13 @@ fn list(context: &Context, view: &Reply<VolumeSnapshotsView>) -> Result<(), CliE
         let every = DurationText { ms: view.settings.every_s.unwrap_or(0).saturating_mul(1000) };
         let keep = view.settings.keep.unwrap_or(0);
         output.say(format!("one is taken every {every}, and {keep} of those are kept; the next is due at {next_at}"));
+    }
+
+    if view.protection.automatic {
+        output.say(automatic_text(&view.protection));
+    }
+    if let Some(problem) = &view.protection.problem {
+        output.warn_always(&format!("automatic snapshot: {problem}"));
     }
 
     let task = view.task.as_ref().map(|task| format!(" by task {task}")).unwrap_or_default();

@@ -21,6 +21,7 @@ async fn snapshot(home: &Region, host: &Region, number: u8) {
         host: HOST,
         project: PROJECT.to_owned(),
         dataset: DATASET.to_owned(),
+        is_automatic: false,
     };
     let archive = Box::new(Cursor::new(vec![7_u8; BYTES]));
     host.datasets.keep_snapshot(&order, POOL, BYTES as u64, archive).await.unwrap();

@@ -26,12 +26,12 @@ pub(super) fn snapshot(
     may_change: bool,
     is_streamed: bool,
 ) -> Result<TaskDocument, ApiError> {
-    // Only GNU tar tells a changed file (1) from a failure (2).
+    // Only GNU tar tells a changed file (1) from a failure (2). Its warnings would put the names of files into the log.
     let tolerated = u8::from(may_change);
     let target = if is_streamed { ARCHIVE } else { "part" };
     let tar = format!(
         "tolerated=0; \
-         case $(tar --version) in *GNU*) set -- --sparse --exclude=./lost+found; tolerated={tolerated};; esac; \
+         case $(tar --version) in *GNU*) set -- --sparse --warning=none --exclude=./lost+found; tolerated={tolerated};; esac; \
          tar \"$@\" -C volume -cf {target} .; [ $? -le $tolerated ]"
     );
     let script = if is_streamed {

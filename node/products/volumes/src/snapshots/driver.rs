@@ -1,8 +1,10 @@
-//! Takes the next step of each snapshot and move, begins the scheduled ones, and deletes the oldest of those.
+//! Takes the next step of each snapshot and move, begins those that are due, and deletes the oldest scheduled ones.
 
 use super::export::{EXPORT, ExportStatus};
+use super::rotation::{KEPT_AFTER_LOSS_MS, Taken};
 use super::{KEPT_DEFAULT, Key, Operation, Row, Snapshots, TaskOutcome, VOLUME_SNAPSHOTS, dataset_of, documents};
 use crate::failed;
+use adapter_contract::sync::lock;
 use consensus_core::admission::TaskKind;
 use consensus_store::RecordBatch;
 use cpi::ids::TaskId;
@@ -12,22 +14,35 @@ use node_alerts::{Alerts, Fault};
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::time::now_ms;
-use node_api::volume_snapshots::SnapshotOrder;
+use node_api::volume_snapshots::{SnapshotOrder, VolumeSnapshotSettings};
 use node_api::volumes::VolumeState;
 use node_storage::gate::{self, Action};
 use node_storage::restore;
-use node_tasks::service::volume_moves::{RESTORE_KEY_PREFIX, SNAPSHOT_KEY_PREFIX};
+use node_tasks::places::volume_use;
+use node_tasks::service::volume_moves::{AUTOMATIC_SNAPSHOT_USER, RESTORE_KEY_PREFIX, SNAPSHOT_KEY_PREFIX};
 use node_telemetry::background;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 const ROUND_EVERY: Duration = Duration::from_secs(2);
 const STEPS_AT_ONCE: usize = 8;
+/// The interval between comparisons of the rows with the catalogue of datasets.
+const AUDIT_EVERY_MS: u64 = 60_000;
+/// No daily automatic snapshot begins while this many volumes are being read, as after an upgrade.
+const EXPORTS_AT_ONCE: usize = 4;
 /// A failed scheduled snapshot is repeated after its interval, or after this if that is sooner.
 const RETRY_MS: u64 = 3_600_000;
 /// A snapshot is overdue once it has taken its interval, and at least this long.
 const OVERDUE_MS_MIN: u64 = 3_600_000;
 /// A snapshot fails if its region does not respond within this time. Once it has, it is waited for.
 const FIRST_RESPONSE_MS: u64 = 120_000;
+
+/// What the steps of one round share.
+struct Round {
+    is_audit: bool,
+    free_slots: AtomicUsize,
+}
 
 enum StepError {
     /// The step is repeated in the next round.
@@ -54,7 +69,9 @@ impl Snapshots {
         let stop = &self.stop;
         background::every("volume_snapshots", ROUND_EVERY, stop, (self.clone(), alerts), |(this, alerts)| async move {
             this.round().await;
-            for (project, alert) in this.retry_interrupted().await {
+            let given_up = this.retry_interrupted().await;
+            let notices = std::mem::take(&mut *lock(&this.notices));
+            for (project, alert) in given_up.into_iter().chain(notices) {
                 alerts.raise_for(&project, alert);
             }
             alerts.observe("snapshot_overdue", (Duration::ZERO, Duration::ZERO), ROUND_EVERY, this.faults());
@@ -62,9 +79,29 @@ impl Snapshots {
     }
 
     pub(crate) async fn round(&self) {
-        let keys: Vec<Key> = VOLUME_SNAPSHOTS.rows(self.records()).flatten().map(|(key, _)| key).collect();
+        self.discard_exports_of_deleted().await;
+
+        // A move's second volume is stored after the row that names it, so the volumes are read first.
+        let mut keys: BTreeSet<Key> = self.volumes.all().into_iter().flatten().map(|(key, _)| key).collect();
+        let mut exports = 0;
+        for (key, row) in VOLUME_SNAPSHOTS.rows(self.records()).flatten() {
+            if let Some(operation) = row.operation {
+                exports += usize::from(operation.export.is_some() && self.is_connected(&key));
+                if let Some(successor) = operation.successor {
+                    keys.remove(&(key.0.clone(), successor));
+                }
+            }
+            keys.insert(key);
+        }
+
+        let is_audit = now_ms().abs_diff(self.audited_ms.load(Ordering::Relaxed)) >= AUDIT_EVERY_MS;
+        if is_audit {
+            self.audited_ms.store(now_ms(), Ordering::Relaxed);
+        }
+
+        let round = &Round { is_audit, free_slots: AtomicUsize::new(EXPORTS_AT_ONCE.saturating_sub(exports)) };
         let advance = |key: Key| async move {
-            if let Err(error) = self.advance(&key).await {
+            if let Err(error) = self.advance(&key, round).await {
                 tracing::warn!(
                     volume = key.1,
                     error = error.detail,
@@ -76,7 +113,12 @@ impl Snapshots {
     }
 
     pub(crate) fn faults(&self) -> Vec<Fault> {
-        let fault = |((project, name), row): (Key, Row)| {
+        let fault = |(key, row): (Key, Row)| {
+            if row.is_automatic() {
+                return self.automatic_fault(&key, &row);
+            }
+
+            let (project, name) = key;
             let overdue_ms = row.every_ms()?.max(OVERDUE_MS_MIN);
             let is_slow = row.operation.is_some_and(|it| now_ms().saturating_sub(it.began_ms) > overdue_ms);
             let why = match row.problem.filter(|_| row.retry_ms > 0) {
@@ -92,21 +134,34 @@ impl Snapshots {
         VOLUME_SNAPSHOTS.rows(self.records()).flatten().filter_map(fault).collect()
     }
 
-    async fn advance(&self, key: &Key) -> Result<(), ApiError> {
+    async fn advance(&self, key: &Key, round: &Round) -> Result<(), ApiError> {
         let _turn = self.turn(key).await;
-        let Some(mut row) = VOLUME_SNAPSHOTS.get(self.records(), key).map_err(failed)? else { return Ok(()) };
+        let restored_at_ms = restore::last(self.records()).map_err(failed)?.map_or(0, |last| last.restored_at_ms);
+
+        if let Some(mut row) = self.stale_row(key)? {
+            // After a restore, the second volume of a move may have the only files.
+            row.operation.take_if(|operation| operation.began_ms < restored_at_ms);
+            if self.id_of(key)?.is_some() || Self::needs_retiring(&row, round.is_audit) {
+                self.retire(key, row, KEPT_AFTER_LOSS_MS).await?;
+            }
+        }
+        if self.id_of(key)?.is_none() {
+            return Ok(());
+        }
+        let mut row = self.row(key)?;
 
         // A move may have been completed after the backup, so either volume may have the current files.
-        let restored_at_ms = restore::last(self.records()).map_err(failed)?.map_or(0, |last| last.restored_at_ms);
         if let Some(operation) = row.operation.take_if(|operation| operation.began_ms < restored_at_ms) {
             let problem = |other: String| format!("the region was restored meanwhile; compare the volume with {other}");
             row.problem = operation.successor.map(problem);
             self.store(key, &row).await?;
         }
 
-        if self.id_of(key)? != Some(row.volume) {
-            self.abandon(key, &mut row).await?;
-            return Ok(VOLUME_SNAPSHOTS.remove(self.records(), key).await.map_err(failed)?);
+        if round.is_audit && row.operation.is_none() {
+            self.audit(key, &mut row, restored_at_ms).await?;
+        }
+        if row.operation.is_none() && row.is_automatic() {
+            self.begin_if_due(key, &mut row, &round.free_slots).await?;
         }
         if row.operation.is_none() && row.due_ms().is_some_and(|due_ms| due_ms <= now_ms()) {
             row.operation = Some(Operation { is_scheduled: true, ..Operation::begin(&row.user) });
@@ -121,11 +176,42 @@ impl Snapshots {
                 if operation.is_scheduled {
                     row.retry_ms = now_ms() + row.every_ms().unwrap_or(0).min(RETRY_MS);
                 }
-                row.problem = Some(problem);
+                match operation.automatic {
+                    Some(_) => row.automatic.note_failure(problem),
+                    None => row.problem = Some(problem),
+                }
                 self.abandon(key, &mut row).await?;
                 self.store(key, &row).await
             }
         }
+    }
+
+    /// Notices that a volume's last automatic snapshot is gone, and deletes those that had to stay until now.
+    async fn audit(&self, key: &Key, row: &mut Row, restored_at_ms: u64) -> Result<(), ApiError> {
+        let state = |row: &Row| (row.automatic.saved.is_some(), row.automatic.taken.len());
+        let before = state(row);
+
+        self.verify_saved(key, row, restored_at_ms)?;
+        self.prune(key, row).await?;
+        if state(row) != before {
+            self.store(key, row).await?;
+        }
+        Ok(())
+    }
+
+    /// The settings for the next step. An automatic snapshot gets its second copy once it is known to be new.
+    fn settings_for(&self, key: &Key, row: &Row, operation: &Operation) -> Result<VolumeSnapshotSettings, ApiError> {
+        let mut settings = row.settings.clone();
+        if operation.automatic.is_some() {
+            settings.copies = Some(1);
+        }
+
+        // Its pool may need an image, and nobody was asked for one.
+        let is_unattended = operation.automatic.is_some() || self.volumes.is_lost(&key.0, &key.1)?;
+        if is_unattended && settings.image.is_none() && self.owned(key)?.status.is_read_by_task {
+            settings.image = volume_use(self.records(), row.volume)?.image;
+        }
+        Ok(settings)
     }
 
     /// Ends the row's operation, and discards the second volume of a move. The caller stores the row.
@@ -176,12 +262,14 @@ impl Snapshots {
             host: owned.member,
             project: key.0.clone(),
             dataset: dataset_of(&key.1),
+            is_automatic: operation.automatic.is_some(),
         };
+        let settings = self.settings_for(key, &row, &operation)?;
         if operation.successor.is_some() {
             self.check_unused(key).await.map_err(refusal)?;
         }
         if !operation.is_exporting && (order.host == order.home || mesh.is_connected(order.host)) {
-            self.ports.admit(&order, &row.settings, owned.status.used_bytes.unwrap_or(0)).await.map_err(refusal)?;
+            self.ports.admit(&order, &settings, owned.status.used_bytes.unwrap_or(0)).await.map_err(refusal)?;
         }
 
         let may_wait = operation.is_exporting || now_ms() < operation.began_ms + FIRST_RESPONSE_MS;
@@ -196,13 +284,21 @@ impl Snapshots {
                 let why = "its snapshot needs a task, which only `volume move` runs, and only in an open pool";
                 return Err(StepError::Final(why.to_owned()));
             }
+            // It begins again, with the price of a task.
+            Ok(ExportStatus::Unsupported | ExportStatus::ByRunner)
+                if order.is_automatic && !owned.status.is_read_by_task && !row.automatic.needs_task =>
+            {
+                row.automatic.needs_task = true;
+                row.operation = None;
+                return Ok(self.store(key, &row).await?);
+            }
             Ok(ExportStatus::Unsupported) => operation.export = None,
             Ok(ExportStatus::ByRunner) => {
                 operation.export = None;
                 operation.is_streamed = true;
             }
             Ok(ExportStatus::Stored) => {
-                let is_listed = self.ports.claim(&order, &row.settings, &operation.user).await?;
+                let is_listed = self.ports.claim(&order, &settings, &operation.user).await?;
                 return if is_listed { self.finish_snapshot(key, row, operation, id).await } else { Ok(()) };
             }
             Ok(ExportStatus::Failed(why)) => return Err(StepError::Final(format!("{why:.500}"))),
@@ -224,7 +320,8 @@ impl Snapshots {
 
         let document = operation.document.take().unwrap_or_default();
         let task = serde_json::from_str(&document).map_err(|error| StepError::Final(error.to_string()))?;
-        let principal = Owner { user: &operation.user, project: &key.0 }.to_string();
+        let user = if operation.automatic.is_some() { AUTOMATIC_SNAPSHOT_USER } else { &operation.user };
+        let principal = Owner { user, project: &key.0 }.to_string();
         let (prefix, kind) = match operation.snapshot {
             Some(_) => (RESTORE_KEY_PREFIX, TaskKind::Restore),
             None => (SNAPSHOT_KEY_PREFIX, TaskKind::Snapshot),
@@ -233,6 +330,9 @@ impl Snapshots {
 
         let submitted = self.ports.submit(&principal, idempotency_key, kind, task).await?;
         operation.task = Some(submitted.map_err(|error| StepError::Final(error.detail))?);
+        if operation.automatic.is_some() {
+            row.automatic.taken.extend(operation.task.map(Taken::new));
+        }
         row.operation = Some(operation);
         Ok(self.store(key, &row).await?)
     }
@@ -252,11 +352,12 @@ impl Snapshots {
             return Ok(None);
         }
 
+        let settings = self.settings_for(key, row, operation)?;
         let mut task = match operation.snapshot {
-            Some(version) => documents::restore(&volume, &self.snapshot(key, version)?, &row.settings)?,
+            Some(version) => documents::restore(&volume, &self.snapshot(key, version)?, &settings)?,
             None => {
                 let bytes = volume.used_bytes.unwrap_or(volume.size_bytes);
-                documents::snapshot(name, bytes, &row.settings, !is_move, operation.is_streamed)?
+                documents::snapshot(name, bytes, &settings, !is_move, operation.is_streamed)?
             }
         };
         let site = self.volumes.site(&key.0, name, &task)?;
@@ -275,7 +376,15 @@ impl Snapshots {
         let written = versions.iter().find(|version| version.task == Some(task.to_string()));
         let written = written.ok_or_else(|| StepError::Final("the new snapshot is gone".to_owned()))?;
 
+        if let Some(coverage) = &operation.automatic {
+            row.operation = None;
+            self.finish_automatic(key, &mut row, &operation, coverage, written).await?;
+            return Ok(self.store(key, &row).await?);
+        }
+
         if operation.is_scheduled {
+            // The owner's schedule replaces the automatic snapshots.
+            row.automatic.expire_after(0);
             row.scheduled_ms = operation.began_ms;
             row.retry_ms = 0;
             row.rotating.retain(|number| versions.iter().any(|version| version.version == *number));
@@ -309,6 +418,15 @@ impl Snapshots {
         let successor = (key.0.clone(), successor);
 
         row.volume = self.id_of(&successor)?.ok_or_else(|| StepError::Final("its new copy was deleted".to_owned()))?;
+        // Whoever moves a volume to another region is shown the prices there.
+        let arrived = self.owned(&successor)?;
+        if !row.is_evacuating && row.automatic.quote.is_some() && arrived.member != self.owned(key)?.member {
+            row.automatic.quote = Some(self.price_of(key, &row, &arrived, arrived.status.size_bytes).await);
+        }
+
+        // After a rollback, the newest snapshot does not have the volume's files.
+        row.automatic.make_due();
+        row.automatic.needs_task = false;
         row.operation = None;
         row.is_evacuating = false;
         row.problem = None;

@@ -137,7 +137,7 @@ impl Snapshots {
         }
 
         let mut row = self.row(key)?;
-        if row.operation.is_some() {
+        if row.requested().is_some() {
             return Ok(None);
         }
         if std::mem::take(&mut row.is_evacuating) {

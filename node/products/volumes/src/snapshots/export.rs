@@ -16,8 +16,10 @@ use std::collections::BTreeMap;
 use std::io::{self, Cursor, Read};
 use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 /// Begins a snapshot, or reports how it stands. The owner repeats it, so a host that has restarted begins again.
+/// A new order for a volume ends the previous one, which its owner has given up.
 pub(super) const EXPORT: Endpoint<SnapshotOrder, ExportStatus> = Endpoint::new("volumes.export");
 const PIECES_AHEAD: usize = 4;
 /// A backend that does not respond is asked this often, which outlasts a worker's reconnection.
@@ -37,8 +39,14 @@ pub(super) enum ExportStatus {
     Failed(String),
 }
 
-/// The last snapshot of each volume, by its order's id.
-pub(super) type Exports = BTreeMap<TaskId, (TaskId, ExportStatus)>;
+pub(super) struct Export {
+    order: SnapshotOrder,
+    status: ExportStatus,
+    cancel: CancellationToken,
+}
+
+/// The last snapshot of each volume.
+pub(super) type Exports = BTreeMap<TaskId, Export>;
 
 impl Snapshots {
     pub(super) fn respond(&self, from: MemberId, order: SnapshotOrder) -> ExportStatus {
@@ -49,18 +57,22 @@ impl Snapshots {
         };
 
         let mut exports = lock(&self.exports);
-        if let Some((id, status)) = exports.get(&order.volume)
-            && (*id == order.id || matches!(status, ExportStatus::Running))
-        {
-            return status.clone();
+        if let Some(export) = exports.get(&order.volume).filter(|export| export.order.id == order.id) {
+            return export.status.clone();
         }
-        exports.insert(order.volume, (order.id, ExportStatus::Running));
+        let cancel = self.stop.child_token();
+        let export = Export { order: order.clone(), status: ExportStatus::Running, cancel: cancel.clone() };
+        let previous = exports.insert(order.volume, export);
         drop(exports);
 
         let this = self.clone();
         background::spawn_finite("volume_export", async move {
+            if let Some(previous) = previous {
+                this.discard(previous).await;
+            }
+
             let backend = this.volumes.parts.backends.get(&hosted.backend);
-            let status = match this.stop.run_until_cancelled(this.export(&order, hosted)).await {
+            let status = match cancel.run_until_cancelled(this.export(&order, hosted)).await {
                 None => return,
                 Some(Ok(())) => ExportStatus::Stored,
                 Some(Err(reason)) if reason.code == ReasonCode::BackendUnsupported => {
@@ -69,9 +81,33 @@ impl Snapshots {
                 }
                 Some(Err(reason)) => ExportStatus::Failed(reason.detail),
             };
-            lock(&this.exports).insert(order.volume, (order.id, status));
+            if let Some(export) = lock(&this.exports).get_mut(&order.volume).filter(|it| it.order.id == order.id) {
+                export.status = status;
+            }
         });
         ExportStatus::Running
+    }
+
+    /// Stops an export, and deletes what it has stored unless that was claimed.
+    async fn discard(&self, export: Export) {
+        export.cancel.cancel();
+        if let Err(reason) = self.ports.discard(&export.order).await {
+            tracing::warn!(volume = %export.order.volume, %reason, "failed to delete an unclaimed snapshot");
+        }
+    }
+
+    /// A deleted volume leaves no files in a snapshot that its owner has never seen.
+    pub(super) async fn discard_exports_of_deleted(&self) {
+        let volumes: Vec<TaskId> = lock(&self.exports).keys().copied().collect();
+        for volume in volumes {
+            let hosted = self.volumes.hosting.find(None, volume);
+            let is_deleted = hosted.is_ok_and(|hosted| hosted.is_none_or(|hosted| !hosted.status.is_kept()));
+
+            let export = if is_deleted { lock(&self.exports).remove(&volume) } else { None };
+            if let Some(export) = export {
+                self.discard(export).await;
+            }
+        }
     }
 
     async fn export(&self, order: &SnapshotOrder, hosted: Hosted) -> Result<(), Reason> {

@@ -1,4 +1,4 @@
-//! Snapshots of volumes, on request and on a schedule, and moves by means of them.
+//! Snapshots of volumes, on request, on a schedule or else [automatically](automatic), and moves by means of them.
 //!
 //! A snapshot is a version of the dataset `volume.NAME`, so it is pinned, copied, repaired and charged like any other.
 //! The volume's region streams it from the backend (`export`). If the backend cannot do that, a task writes it.
@@ -9,16 +9,23 @@
 //!
 //! Each step is stored before it is taken. Nothing changes the first volume before the exchange, which is one write.
 
+mod automatic;
 mod documents;
 mod driver;
 pub(crate) mod evacuation;
 mod export;
 pub(crate) mod interruption;
+mod protection;
+mod quote;
+mod rotation;
 mod routes;
 
+pub use protection::MoveProgress;
 pub use routes::router;
 
+use crate::owned::Owned;
 use crate::{Turns, Volumes, failed};
+use adapter_contract::sync::lock;
 use async_trait::async_trait;
 use consensus_base::time::Timestamp;
 use consensus_core::admission::TaskKind;
@@ -27,10 +34,12 @@ use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::residency::admits;
 use cpi::task::job::TaskDocument;
+use node_alerts::NewAlert;
 use node_api::access::Owner;
 use node_api::datasets::DatasetView;
 use node_api::places::Restrictions;
 use node_api::problem::{ApiError, Code, FieldError};
+use node_api::spending::CostEstimate;
 use node_api::time::{now_ms, rfc3339};
 use node_api::volume_snapshots::{
     SnapshotOrder, SnapshotPrice, VolumeActivity, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView,
@@ -41,6 +50,7 @@ use node_tasks::places::volume_restrictions;
 use serde::{Deserialize, Serialize};
 use std::io::Read;
 use std::ops::RangeInclusive;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use tokio::sync::MutexGuard;
 use tokio_util::sync::CancellationToken;
@@ -78,6 +88,12 @@ pub trait SnapshotPorts: Send + Sync {
     /// How a submitted task stands.
     async fn outcome(&self, task: TaskId) -> Result<TaskOutcome, ApiError>;
 
+    /// Whether a task that is stored, or is just being submitted, has yet to end.
+    async fn is_open(&self, task: TaskId) -> Result<bool, ApiError>;
+
+    /// The most that a task costs.
+    async fn price_task(&self, owner: &Owner<'_>, task: &TaskDocument) -> Result<Vec<CostEstimate>, ApiError>;
+
     /// Checks that the restrictions and limits of a project allow a snapshot of about `bytes`.
     async fn admit(&self, order: &SnapshotOrder, settings: &VolumeSnapshotSettings, bytes: u64)
     -> Result<(), ApiError>;
@@ -108,6 +124,12 @@ pub trait SnapshotPorts: Send + Sync {
         user: &str,
     ) -> Result<bool, ApiError>;
 
+    /// At the host: deletes a stored snapshot, unless its owner has claimed it.
+    async fn discard(&self, order: &SnapshotOrder) -> Result<(), Reason>;
+
+    /// Has the repair loop keep a second copy of a version, if `quote` covers that.
+    async fn replicate(&self, project: &str, reference: &str, quote: &SnapshotPrice) -> Result<(), ApiError>;
+
     /// The versions of a dataset, oldest first.
     fn versions(&self, project: &str, dataset: &str) -> Result<Vec<DatasetView>, ApiError>;
 
@@ -120,7 +142,7 @@ pub trait SnapshotPorts: Send + Sync {
     /// Whether one of them is to be retried if a move cancels it now.
     fn follows(&self, task: TaskId) -> Result<bool, ApiError>;
 
-    /// Cancels a task for a move.
+    /// Cancels a task for a move, or that of an automatic snapshot.
     async fn cancel(&self, task: TaskId) -> Result<(), ApiError>;
 
     /// Retries that task, once.
@@ -131,8 +153,9 @@ pub trait SnapshotPorts: Send + Sync {
 struct Row {
     /// A later volume of the same name inherits nothing.
     volume: TaskId,
+    /// What its owner has written.
     settings: VolumeSnapshotSettings,
-    /// Who scheduled tasks are submitted for.
+    /// Who has last changed `settings`, and whom scheduled tasks are submitted for. Empty if nobody has.
     user: String,
     /// When the last scheduled snapshot began, and the earliest time for another after a failure.
     scheduled_ms: u64,
@@ -147,9 +170,37 @@ struct Row {
     /// The tasks to retry after that move.
     #[serde(default)]
     interrupted: Vec<interruption::Interruption>,
+    #[serde(default)]
+    automatic: automatic::Automatic,
 }
 
 impl Row {
+    fn new(volume: TaskId) -> Self {
+        Self {
+            volume,
+            settings: VolumeSnapshotSettings::default(),
+            user: String::new(),
+            scheduled_ms: 0,
+            retry_ms: 0,
+            rotating: Vec::new(),
+            operation: None,
+            problem: None,
+            is_evacuating: false,
+            interrupted: Vec::new(),
+            automatic: automatic::Automatic::default(),
+        }
+    }
+
+    /// Whether its owner has neither set a schedule nor turned snapshots off, which is an interval of 0.
+    fn is_automatic(&self) -> bool {
+        self.settings.every_s.is_none()
+    }
+
+    /// The operation in progress, if a user or a user's schedule has asked for it.
+    fn requested(&self) -> Option<&Operation> {
+        self.operation.as_ref().filter(|operation| operation.automatic.is_none())
+    }
+
     fn every_ms(&self) -> Option<u64> {
         self.settings.every_s.filter(|seconds| *seconds > 0).map(|seconds| seconds.saturating_mul(1000))
     }
@@ -159,7 +210,7 @@ impl Row {
     }
 
     fn activity(&self) -> VolumeActivity {
-        match &self.operation {
+        match self.requested() {
             None => VolumeActivity::Idle,
             Some(Operation { successor: None, .. }) => VolumeActivity::Snapshot,
             Some(_) => VolumeActivity::Move,
@@ -167,7 +218,7 @@ impl Row {
     }
 
     fn check_idle(&self, name: &str) -> Result<(), ApiError> {
-        let Some(operation) = &self.operation else { return Ok(()) };
+        let Some(operation) = self.requested() else { return Ok(()) };
         let hint = match operation.task {
             Some(task) => format!("Wait for it, or end it with `causeway cancel {task}`."),
             None => format!("`causeway volume snapshots {name}` shows its progress."),
@@ -182,6 +233,9 @@ struct Operation {
     user: String,
     began_ms: u64,
     is_scheduled: bool,
+    /// Set for an automatic snapshot.
+    #[serde(default)]
+    automatic: Option<automatic::Coverage>,
     /// For a move that a removal asked for: whether the volume's tasks are still being stopped.
     #[serde(default)]
     is_vacating: bool,
@@ -215,10 +269,14 @@ impl Operation {
 /// The service. Clones share it.
 #[derive(Clone)]
 pub struct Snapshots {
-    volumes: Volumes,
+    pub(crate) volumes: Volumes,
     ports: Arc<dyn SnapshotPorts>,
     turns: Arc<Turns>,
     exports: Arc<Mutex<export::Exports>>,
+    /// The alerts that the driver has yet to raise, with their projects.
+    notices: Arc<Mutex<Vec<(String, NewAlert)>>>,
+    /// When the driver last compared the rows with the catalogue of datasets.
+    audited_ms: Arc<AtomicU64>,
     stop: CancellationToken,
 }
 
@@ -241,7 +299,15 @@ pub(crate) fn check_not_moving(records: &Records, project: &str, name: &str) -> 
 impl Snapshots {
     /// Serves the owners of this region's volumes until `stop`. Its own snapshots wait for [`Self::start`].
     pub fn new(volumes: Volumes, ports: Arc<dyn SnapshotPorts>, stop: &CancellationToken) -> Self {
-        let this = Self { volumes, ports, turns: Arc::new(Turns::new()), exports: Arc::default(), stop: stop.clone() };
+        let this = Self {
+            volumes,
+            ports,
+            turns: Arc::new(Turns::new()),
+            exports: Arc::default(),
+            notices: Arc::default(),
+            audited_ms: Arc::default(),
+            stop: stop.clone(),
+        };
         let mesh = &this.volumes.parts.mesh;
         mesh.serve(export::EXPORT, this.clone(), |this, from, order| async move { Ok(this.respond(from, order)) });
         this
@@ -261,24 +327,41 @@ impl Snapshots {
         Ok(self.volumes.find(project, name)?.filter(|owned| !owned.is_deleting).map(|owned| owned.id))
     }
 
+    fn owned(&self, (project, name): &Key) -> Result<Owned, ApiError> {
+        let owned = self.volumes.find(project, name)?.filter(|owned| !owned.is_deleting);
+        owned.ok_or_else(|| ApiError::not_found(format!("volume {name:?} in project {project}")))
+    }
+
     /// The row of a volume that exists.
     fn row(&self, key: &Key) -> Result<Row, ApiError> {
-        let missing = || ApiError::not_found(format!("volume {:?} in project {}", key.1, key.0));
-        let volume = self.id_of(key)?.ok_or_else(missing)?;
+        let volume = self.owned(key)?.id;
+        let Some(mut stored) = VOLUME_SNAPSHOTS.get(self.records(), key).map_err(failed)? else {
+            return Ok(Row::new(volume));
+        };
 
+        if stored.volume != volume {
+            let mut row = Row::new(volume);
+            stored.automatic.expire_after(rotation::KEPT_AFTER_LOSS_MS);
+            row.automatic.taken = stored.automatic.taken;
+            return Ok(row);
+        }
+
+        // The rows of 0.5.0 have a number here although nobody wrote one.
+        if stored.user.is_empty() {
+            stored.settings.keep = None;
+        }
+        Ok(stored)
+    }
+
+    /// The row that a deleted volume has left.
+    fn stale_row(&self, key: &Key) -> Result<Option<Row>, ApiError> {
+        let volume = self.id_of(key)?;
         let stored = VOLUME_SNAPSHOTS.get(self.records(), key).map_err(failed)?;
-        Ok(stored.filter(|row| row.volume == volume).unwrap_or_else(|| Row {
-            volume,
-            settings: VolumeSnapshotSettings { keep: Some(KEPT_DEFAULT), ..VolumeSnapshotSettings::default() },
-            user: String::new(),
-            scheduled_ms: 0,
-            retry_ms: 0,
-            rotating: Vec::new(),
-            operation: None,
-            problem: None,
-            is_evacuating: false,
-            interrupted: Vec::new(),
-        }))
+        Ok(stored.filter(|row| Some(row.volume) != volume))
+    }
+
+    fn notify(&self, project: &str, alert: NewAlert) {
+        lock(&self.notices).push((project.to_owned(), alert));
     }
 
     async fn store(&self, key: &Key, row: &Row) -> Result<(), ApiError> {
@@ -291,8 +374,9 @@ impl Snapshots {
             snapshots: self.ports.versions(&key.0, &dataset_of(&key.1))?,
             next_at: row.due_ms().map(|due_ms| rfc3339(Timestamp(due_ms.max(now_ms())))),
             activity: row.activity(),
-            task: row.operation.and_then(|operation| operation.task).map(|task| task.to_string()),
-            settings: row.settings,
+            task: row.requested().and_then(|operation| operation.task).map(|task| task.to_string()),
+            protection: self.protection(key, &row)?,
+            settings: VolumeSnapshotSettings { every_s: row.settings.every_s, ..effective(&row.settings) },
             problem: row.problem,
             price: None,
         })
@@ -308,19 +392,21 @@ impl Snapshots {
         let _turn = self.turn(key).await;
         let mut row = self.row(key)?;
 
+        let is_quoted = change.automatic || (change.is_priced() && row.automatic.quote.is_some());
         row.settings = changed(&key.1, row.settings, change)?;
         row.user = user.to_owned();
         row.retry_ms = 0;
+
+        // An automatic snapshot in progress may not have the new restrictions.
+        self.preempt(key, &mut row).await?;
+        row.automatic.retry_ms = 0;
+
+        if is_quoted && row.is_automatic() {
+            let owned = self.owned(key)?;
+            row.automatic.quote = Some(self.price_of(key, &row, &owned, owned.status.size_bytes).await);
+            row.automatic.make_due();
+        }
         self.store(key, &row).await
-    }
-
-    /// What the volume's snapshots would cost after `change`, which is not applied.
-    pub(crate) async fn price(&self, key: &Key, change: VolumeSnapshotSettings) -> Result<SnapshotPrice, ApiError> {
-        let settings = changed(&key.1, self.row(key)?.settings, change)?;
-        let owned = self.volumes.find(&key.0, &key.1)?;
-        let owned = owned.ok_or_else(|| ApiError::not_found(format!("volume {:?} in project {}", key.1, key.0)))?;
-
-        Ok(self.ports.price(owned.member, &owned.status.pool, owned.status.size_bytes, &settings).await)
     }
 
     /// Begins a snapshot that no schedule deletes.
@@ -328,6 +414,7 @@ impl Snapshots {
         let _turn = self.turn(key).await;
         let mut row = self.row(key)?;
         row.check_idle(&key.1)?;
+        self.preempt(key, &mut row).await?;
 
         row.operation = Some(Operation::begin(user));
         self.store(key, &row).await
@@ -342,6 +429,9 @@ impl Snapshots {
 
     /// The caller holds the volume's turn.
     async fn begin_move(&self, key: &Key, mut row: Row, user: &str, request: VolumeMove) -> Result<(), ApiError> {
+        let preempted = self.preempt(key, &mut row).await?;
+        self.await_end(preempted).await?;
+
         // An export may wait for a region that never returns, and has no task to cancel.
         let is_exporting = row.operation.as_ref().is_some_and(|it| it.export.is_some() && it.snapshot.is_none());
         if !(is_exporting && request.snapshot.is_some()) {
@@ -423,6 +513,16 @@ impl Snapshots {
     }
 }
 
+/// The settings with their defaults. Automatic snapshots are priced like a daily schedule.
+fn effective(settings: &VolumeSnapshotSettings) -> VolumeSnapshotSettings {
+    let kept = if settings.every_s.is_some() { KEPT_DEFAULT } else { automatic::KEPT };
+    VolumeSnapshotSettings {
+        every_s: settings.every_s.or(Some(automatic::EVERY_MS / 1000)),
+        keep: settings.keep.or(Some(kept)),
+        ..settings.clone()
+    }
+}
+
 /// The settings of the volume `name` with the fields that `change` has.
 fn changed(
     name: &str,
@@ -432,6 +532,9 @@ fn changed(
     if change.every_s.is_some_and(|seconds| seconds != 0 && !INTERVALS_S.contains(&seconds)) {
         return Err(invalid("every_s", "expected a minute to a year, or 0 for no schedule"));
     }
+    if change.automatic && change.every_s.is_some() {
+        return Err(invalid("automatic", "automatic snapshots have no `every_s`"));
+    }
     if change.keep.is_some_and(|keep| !KEPT.contains(&keep)) {
         return Err(invalid("keep", "expected 1 to 1000"));
     }
@@ -440,7 +543,8 @@ fn changed(
     }
 
     let settings = VolumeSnapshotSettings {
-        every_s: change.every_s.or(old.every_s),
+        automatic: false,
+        every_s: change.every_s.or(old.every_s).filter(|_| !change.automatic),
         keep: change.keep.or(old.keep),
         copies: change.copies.or(old.copies),
         residency: change.residency.or(old.residency),

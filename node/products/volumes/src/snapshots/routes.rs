@@ -69,10 +69,11 @@ async fn configure_snapshots(
     let key = (owner.project.to_owned(), name);
     let Service(snapshots) = snapshots?;
 
+    let is_priced = change.automatic || change.is_priced();
     snapshots.configure(&key, owner.user, change).await?;
 
     let mut view = snapshots.view(&key)?;
-    if view.next_at.is_some() {
+    if view.next_at.is_some() || (is_priced && view.protection.quoted) {
         view.price = Some(snapshots.price(&key, VolumeSnapshotSettings::default()).await?);
     }
     Ok(Json(view))

@@ -10,6 +10,8 @@ use cpi::reason::Reason;
 use cpi::task::job::TaskDocument;
 use node_api::datasets::DatasetView;
 use node_api::problem::{ApiError, Code};
+use node_api::spending::CostEstimate;
+use node_api::time::{now, rfc3339};
 use node_api::volume_snapshots::{SnapshotOrder, SnapshotPrice, VolumeActivity, VolumeMove, VolumeSnapshotSettings};
 use std::io::Read;
 use std::sync::{Arc, Mutex};
@@ -20,19 +22,26 @@ const REPLICA: TaskId = TaskId([102; 16]);
 const UNFUNDED: TaskId = TaskId([103; 16]);
 
 #[derive(Default)]
-struct State {
+pub(super) struct State {
     /// The idempotency key of each task, and whether it has failed.
-    tasks: Vec<(String, bool)>,
-    versions: Vec<DatasetView>,
+    pub tasks: Vec<(String, bool)>,
+    pub versions: Vec<DatasetView>,
     /// Tasks whose keys begin with this fail.
-    failing: Option<&'static str>,
-    users: Vec<TaskId>,
+    pub failing: Option<&'static str>,
+    /// The tasks that have not ended.
+    pub users: Vec<TaskId>,
+    /// Stands for the volume's files.
+    pub content: u8,
+    /// What the host charges for a snapshot, per hour.
+    pub rent_micro: u64,
+    /// The versions that were to get a second copy.
+    pub replicated: Vec<String>,
     retried: Vec<TaskId>,
 }
 
 /// Each task ends at once, and the first response to its submission is lost.
 #[derive(Default)]
-struct Tasks(Mutex<State>);
+pub(super) struct Tasks(pub Mutex<State>);
 
 #[async_trait]
 impl SnapshotPorts for Tasks {
@@ -55,6 +64,9 @@ impl SnapshotPorts for Tasks {
             written.version = state.versions.last().map_or(1, |last| last.version + 1);
             written.reference = format!("volume.{NAME}@{}", written.version);
             written.task = Some(TaskId([state.tasks.len() as u8; 16]).to_string());
+            written.digest = Some(state.content.to_string());
+            written.stored_in = vec!["host".to_owned()];
+            written.created_at = rfc3339(now());
             state.versions.push(written);
         }
         state.tasks.push((key, fails));
@@ -62,16 +74,43 @@ impl SnapshotPorts for Tasks {
     }
 
     async fn outcome(&self, task: TaskId) -> Result<TaskOutcome, ApiError> {
+        if self.is_open(task).await? {
+            return Ok(TaskOutcome::Open);
+        }
         let has_failed = self.0.lock().unwrap().tasks[usize::from(task.0[0])].1;
         Ok(if has_failed { TaskOutcome::Failed("exit 2".to_owned()) } else { TaskOutcome::Succeeded })
+    }
+
+    async fn is_open(&self, task: TaskId) -> Result<bool, ApiError> {
+        Ok(self.0.lock().unwrap().users.contains(&task))
+    }
+
+    async fn price_task(&self, _: &Owner<'_>, _: &TaskDocument) -> Result<Vec<CostEstimate>, ApiError> {
+        Ok(Vec::new())
+    }
+
+    async fn discard(&self, _: &SnapshotOrder) -> Result<(), Reason> {
+        Ok(())
+    }
+
+    async fn replicate(&self, _: &str, reference: &str, _: &SnapshotPrice) -> Result<(), ApiError> {
+        self.0.lock().unwrap().replicated.push(reference.to_owned());
+        Ok(())
     }
 
     async fn admit(&self, _: &SnapshotOrder, _: &VolumeSnapshotSettings, _: u64) -> Result<(), ApiError> {
         Ok(())
     }
 
-    async fn price(&self, _: cpi::ids::MemberId, _: &str, _: u64, _: &VolumeSnapshotSettings) -> SnapshotPrice {
-        SnapshotPrice::default()
+    async fn price(
+        &self,
+        _: cpi::ids::MemberId,
+        _: &str,
+        size_bytes: u64,
+        _: &VolumeSnapshotSettings,
+    ) -> SnapshotPrice {
+        let rent = CostEstimate::sum([CostEstimate::hourly("CNY", self.0.lock().unwrap().rent_micro)]);
+        SnapshotPrice { size_bytes, rent, priced: true, ..SnapshotPrice::default() }
     }
 
     async fn keep(&self, _: &SnapshotOrder, _: &str, _: u64, _: Box<dyn Read + Send>) -> Result<(), Reason> {
@@ -113,22 +152,22 @@ impl SnapshotPorts for Tasks {
     }
 }
 
-fn key() -> (String, String) {
+pub(super) fn key() -> (String, String) {
     (PROJECT.to_owned(), NAME.to_owned())
 }
 
-fn service(home: &Region, tasks: &Arc<Tasks>) -> Snapshots {
+pub(super) fn service(home: &Region, tasks: &Arc<Tasks>) -> Snapshots {
     Snapshots::new(home.volumes.clone(), tasks.clone(), &home.node.stop)
 }
 
-async fn regions() -> (Network, Region, Region) {
+pub(super) async fn regions() -> (Network, Region, Region) {
     let (network, home, host) = super::regions().await;
     service(&host, &Arc::default());
     (network, home, host)
 }
 
 /// Runs enough rounds for a move and its deletions, and returns the versions.
-async fn settle(snapshots: &Snapshots) -> Vec<u32> {
+pub(super) async fn settle(snapshots: &Snapshots) -> Vec<u32> {
     for _ in 0..12 {
         snapshots.round().await;
         run_for(5 * SECOND).await;
@@ -136,7 +175,15 @@ async fn settle(snapshots: &Snapshots) -> Vec<u32> {
     snapshots.view(&key()).unwrap().snapshots.iter().map(|snapshot| snapshot.version).collect()
 }
 
-fn homewards(snapshot: Option<u32>) -> VolumeMove {
+/// Creates a volume whose owner has turned its snapshots off, and returns its id.
+async fn create_without_snapshots(home: &Region) -> String {
+    let id = home.create().await.id;
+    let off = VolumeSnapshotSettings { every_s: Some(0), ..VolumeSnapshotSettings::default() };
+    service(home, &Arc::default()).configure(&key(), "ada", off).await.unwrap();
+    id
+}
+
+pub(super) fn homewards(snapshot: Option<u32>) -> VolumeMove {
     VolumeMove { region: Some("home".to_owned()), snapshot, ..VolumeMove::default() }
 }
 
@@ -166,14 +213,16 @@ async fn a_schedule_rotates_only_its_own_snapshots_and_only_after_a_success() {
 
     home.delete().await;
     home.create().await;
+    settle(&snapshots).await;
     skip(DAY).await;
-    assert_eq!(settle(&snapshots).await, [1, 4, 5], "a new volume of the same name has no schedule");
+    assert_eq!(settle(&snapshots).await, [1, 4, 5, 6], "a new volume of the same name has no schedule");
+    assert_eq!(snapshots.view(&key()).unwrap().next_at, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_move_keeps_tasks_out_and_survives_a_restart_after_every_step() {
     let (_network, mut home, host) = regions().await;
-    home.create().await;
+    create_without_snapshots(&home).await;
     let tasks = Arc::new(Tasks::default());
     let mut snapshots = service(&home, &tasks);
     snapshots.relocate(&key(), "ada", homewards(None)).await.unwrap();
@@ -199,7 +248,7 @@ async fn a_move_keeps_tasks_out_and_survives_a_restart_after_every_step() {
 #[tokio::test(start_paused = true)]
 async fn a_move_that_fails_or_meets_a_user_leaves_the_volume_as_it_was() {
     let (_network, home, _host) = regions().await;
-    let id = home.create().await.id;
+    let id = create_without_snapshots(&home).await;
     let tasks = Arc::new(Tasks::default());
     let snapshots = service(&home, &tasks);
 
@@ -222,7 +271,7 @@ async fn a_move_that_fails_or_meets_a_user_leaves_the_volume_as_it_was() {
 #[tokio::test(start_paused = true)]
 async fn a_lost_volume_returns_only_from_a_snapshot_that_its_owner_names() {
     let (network, home, _host) = regions().await;
-    home.create().await;
+    create_without_snapshots(&home).await;
     let snapshots = service(&home, &Arc::default());
     snapshots.take(&key(), "ada").await.unwrap();
     settle(&snapshots).await;
@@ -240,7 +289,7 @@ async fn a_lost_volume_returns_only_from_a_snapshot_that_its_owner_names() {
 #[tokio::test(start_paused = true)]
 async fn an_evacuation_accepts_no_higher_price_and_keeps_the_volume_if_it_fails() {
     let (_network, home, host) = regions().await;
-    let id = home.create().await.id;
+    let id = create_without_snapshots(&home).await;
     let tasks = Arc::new(Tasks::default());
     tasks.0.lock().unwrap().users.push(TRAINING);
     let snapshots = service(&home, &tasks);
@@ -265,7 +314,7 @@ async fn an_evacuation_accepts_no_higher_price_and_keeps_the_volume_if_it_fails(
 #[tokio::test(start_paused = true)]
 async fn the_tasks_that_an_evacuation_stops_are_retried_once_or_reported() {
     let (_network, home, _host) = regions().await;
-    home.create().await;
+    create_without_snapshots(&home).await;
     let tasks = Arc::new(Tasks::default());
     tasks.0.lock().unwrap().users.extend([TRAINING, REPLICA, UNFUNDED]);
     let snapshots = service(&home, &tasks);

@@ -1,10 +1,12 @@
 //! The attributes by which task lists are filtered. They are kept in memory, so that a search reads no rows.
 //! Those of closed tasks are also stored, so that a start loads them with one scan.
 
+use crate::service::volume_moves::AUTOMATIC_SNAPSHOT_USER;
 use consensus_base::time::Timestamp;
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::TaskRecord;
 use cpi::ids::MemberId;
+use node_api::access::Owner;
 use serde::{Deserialize, Serialize};
 
 /// The searchable attributes of one of this origin's tasks.
@@ -19,6 +21,11 @@ pub(crate) struct Labels {
 }
 
 impl Labels {
+    /// Whether no user has asked for the task.
+    pub(crate) fn is_upkeep(&self) -> bool {
+        Owner::parse(&self.principal).user == AUTOMATIC_SNAPSHOT_USER
+    }
+
     pub(crate) fn of(record: &TaskRecord, custody: &CustodyRecord) -> Self {
         #[derive(Default, Deserialize)]
         struct Named {

@@ -12,10 +12,12 @@
 
 mod policy;
 mod rows;
+mod volume_use;
 
 pub use policy::{Policy, escrow_holders};
 pub(crate) use rows::{DEFERRED_RESTRICTIONS, LIFTED, POLICIES, forget_lifting};
 pub use rows::{forget_volume, set_volume_restrictions, volume_restrictions};
+pub use volume_use::{VolumeUse, note_volume_use, volume_use};
 
 use cpi::reason::{Reason, ReasonCode};
 use node_api::places::{Declassification, Restrictions};

@@ -136,7 +136,7 @@ impl TaskService {
         let filters = [&query.principal, &query.project, &query.name, &query.region];
         let is_unfiltered =
             viewer.is_none() && filters.into_iter().all(Option::is_none) && *search == Search::default();
-        if is_unfiltered && self.deferred().is_empty() {
+        if is_unfiltered && self.deferred().is_empty() && !self.read_model().has_upkeep() {
             return None;
         }
         let name_part = search.text.as_deref().map(str::to_lowercase);
@@ -147,7 +147,7 @@ impl TaskService {
         Some(move |id: TaskId, labels: &Labels| {
             let (owner, submitted) = (Owner::parse(&labels.principal), labels.submitted.0.cast_signed());
             viewer.is_none_or(|rights| rights.in_project(owner.project).has(Permission::View))
-                && query.principal.as_ref().is_none_or(|user| user == owner.user)
+                && query.principal.as_ref().map_or(!labels.is_upkeep(), |user| user == owner.user)
                 && query.project.as_ref().is_none_or(|project| project == owner.project)
                 && query.name.as_ref().is_none_or(|prefix| labels.name.starts_with(prefix.as_str()))
                 && search.from_ms.is_none_or(|from| from <= submitted)

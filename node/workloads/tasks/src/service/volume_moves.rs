@@ -13,6 +13,9 @@ use std::sync::Arc;
 pub const SNAPSHOT_KEY_PREFIX: &str = "snapshot:";
 /// Begins those of the tasks that restore one.
 pub const RESTORE_KEY_PREFIX: &str = "restore:";
+/// Submits the tasks of automatic snapshots, which lists show only if they are filtered by this user. No account can have
+/// this name.
+pub const AUTOMATIC_SNAPSHOT_USER: &str = "system:snapshots";
 
 /// What the move of a volume does to one of its users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +42,14 @@ impl OnMove {
 }
 
 impl TaskService {
+    /// Whether a task that names a volume has yet to end. If it is just being submitted, this waits for that.
+    pub async fn is_volume_user_open(&self, id: TaskId) -> Result<bool, TaskError> {
+        if self.read_model().task(id)?.is_none() {
+            drop(self.lock_volume_restrictions().await);
+        }
+        Ok(self.read_model().task(id)?.is_some_and(|task| !task.summary.state.is_ended()))
+    }
+
     /// Whether a task that is about to be cancelled for a move is to be retried after it.
     pub fn follows_its_volumes(&self, id: TaskId) -> Result<bool, TaskError> {
         let Some(task) = self.read_model().task(id)? else { return Ok(false) };

@@ -30,7 +30,17 @@ const t = texts({
     '在任务之间保留文件的目录。使用存储卷的任务会在该卷所在的位置运行。',
   ],
   create: ['Create volume', '创建存储卷'],
-  createEffect: ['Its whole size is charged until it is deleted.', '按全部容量计费，直至删除。'],
+  createEffect: [
+    'Its whole size is charged until it is deleted. It gets a snapshot each day on which it changes.',
+    '按全部容量计费，直至删除。内容有变化时，每天自动创建一次快照。',
+  ],
+  copies: ['Copies', '副本'],
+  snapshotPrice: ['Automatic snapshots, at most per day', '自动快照每日最高费用'],
+  protect: ['Protect', '启用保护'],
+  protectEffect: [
+    'It gets a snapshot each day on which it changes, and when its workspace stops. This replaces a schedule.',
+    '内容有变化时每天自动创建快照，工作空间停止时也会创建。已有的快照计划将被替换。',
+  ],
   nameRule: [
     'Use up to 32 of a-z, 0-9 and -. Begin with a letter, and do not end with -.',
     '最多 32 个小写字母、数字或连字符，以字母开头，且不能以连字符结尾。',
@@ -46,7 +56,10 @@ const t = texts({
     "A volume can only grow. It then has its pool's current price.",
     '存储卷只能扩大，扩容后按资源池的当前价格计费。',
   ],
-  removeEffect: ['Its files are deleted, and cannot be restored.', '其中的文件将被删除，且无法恢复。'],
+  removeEffect: [
+    'Its files and its automatic snapshots are deleted, and cannot be restored.',
+    '其中的文件及自动快照将被删除，且无法恢复。',
+  ],
   none: ['This project has no volumes', '该项目没有存储卷'],
   use: ['A task uses one with volumes: [NAME:PATH].', '任务通过 volumes: [名称:路径] 使用存储卷。'],
 });
@@ -57,6 +70,13 @@ const states = enumeration({
   lost: ['Lost', '已丢失', 'danger'],
   deleting: ['Deleting', '删除中'],
   deleted: ['Deleted by its region', '已被所在区域删除', 'warning'],
+});
+
+const copies = enumeration({
+  empty: ['Empty', '尚未使用'],
+  one_copy: ['One copy', '仅一份', 'warning'],
+  other_machine: ['Two machines', '两台机器', 'success'],
+  other_region: ['Two regions', '两个区域', 'success'],
 });
 
 type Volume = Schema['LastingVolumeView'];
@@ -73,6 +93,46 @@ function request({ name, gib, region }: Draft): Schema['NewVolume'] {
 
 function perDay({ price_hour_micro, currency }: Volume): string {
   return price_hour_micro ? money(price_hour_micro * 24, currency) : t.free;
+}
+
+/** Adds up the amounts of each currency, for a day with one snapshot. */
+function snapshotsPerDay(costs: Schema['CostEstimate'][]): string {
+  const sums = new Map<string, number>();
+  for (const { currency, day_micro, total_micro } of costs) {
+    sums.set(currency, (sums.get(currency) ?? 0) + day_micro + total_micro);
+  }
+  const amounts = [...sums].map(([currency, micro]) => money(micro, currency));
+  return `${t.snapshotPrice}: ${amounts.join(', ') || t.free}`;
+}
+
+function SnapshotQuote({ volume: { project, name } }: { volume: Volume }): ReactNode {
+  const options = { headers: { 'X-Project': project }, params: { path: { volume: name } }, body: { automatic: true } };
+  const { data, error } = useQuery({
+    queryKey: ['snapshot-quote', project, name],
+    queryFn: () => body(http.POST('/v1/volumes/{volume}/snapshots:estimate', options)),
+    gcTime: 0,
+  });
+  return (
+    <>
+      <ErrorAlert error={error} />
+      {data && <p aria-live="polite">{snapshotsPerDay([...data.rent, ...data.later_egress, ...(data.task ?? [])])}</p>}
+    </>
+  );
+}
+
+function Copies({ volume: { protection } }: { volume: Volume }): ReactNode {
+  if (!protection) return null;
+  return (
+    <>
+      {copies.status(protection.copies)}
+      {protection.snapshot_at && (
+        <div className="muted">
+          <Time value={protection.snapshot_at} />
+        </div>
+      )}
+      {protection.problem && <div className="muted">{protection.problem}</div>}
+    </>
+  );
 }
 
 function Size({ min }: { min: number }): ReactNode {
@@ -113,13 +173,15 @@ function DraftFields({ project }: { project: string }): ReactNode {
       </Form.Item>
       <ErrorAlert error={quote.error} />
       {quote.data && <p aria-live="polite">{`${t.price}: ${perDay(quote.data)}`}</p>}
+      {quote.data?.protection && <p>{snapshotsPerDay(quote.data.protection.costs)}</p>}
     </>
   );
 }
 
 function Actions({ volume }: { volume: Volume }): ReactNode {
   const { can } = useAccess();
-  const { name, project, state, size_bytes } = volume;
+  const { name, project, state, size_bytes, protection } = volume;
+  const lacksQuote = protection && (!protection.quoted || Boolean(protection.problem));
   const target = { headers: { 'X-Project': project }, params: { path: { volume: name } } };
   return (
     <>
@@ -134,6 +196,19 @@ function Actions({ volume }: { volume: Volume }): ReactNode {
           }
         >
           <Size min={size_bytes / GIB} />
+        </DialogButton>
+      )}
+      {can('submit', project) && state === 'ready' && lacksQuote && (
+        <DialogButton
+          label={t.protect}
+          title={`${t.protect} ${name}`}
+          description={t.protectEffect}
+          button={IN_ROW}
+          onSubmit={() =>
+            http.PATCH('/v1/volumes/{volume}/snapshot-settings', { ...target, body: { automatic: true } })
+          }
+        >
+          <SnapshotQuote volume={volume} />
         </DialogButton>
       )}
       {can('cancel', project) && (
@@ -194,6 +269,7 @@ function VolumeList({ project }: InProject): ReactNode {
               </>
             ),
           },
+          { title: t.copies, cell: (volume) => <Copies volume={volume} /> },
           { title: t.size, align: 'right', cell: ({ size_bytes }) => bytes(size_bytes) },
           { title: t.used, align: 'right', cell: ({ used_bytes }) => bytes(used_bytes) },
           { title: t.price, align: 'right', cell: perDay },

@@ -253,7 +253,9 @@ impl TaskService {
     /// Refuses to restrict a volume while a less restricted task could read it, and pass its files on.
     fn check_volume_users(&self, volume: &NarrowedVolume) -> Result<(), TaskError> {
         for id in self.users_of_volume(volume.id)? {
-            if !self.result_restrictions(id)?.implies(&volume.after) {
+            // A snapshot gets the restrictions that its volume has when it is complete.
+            let is_snapshot = self.task_kind(id) == Some(TaskKind::Snapshot);
+            if !is_snapshot && !self.result_restrictions(id)?.implies(&volume.after) {
                 let why = format!(
                     "this task {}, and would pass that on to volume {}, which task {id} uses without it: wait for that \
                      task, or stop it",

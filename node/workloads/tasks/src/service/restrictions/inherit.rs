@@ -10,6 +10,7 @@ use crate::service::deferred::driver::stored_document;
 use crate::service::deferred::inputs::paired_array;
 use crate::service::inputs::{InputArtifact, named_inputs, unreadable_uploads};
 use crate::service::{TaskError, TaskService};
+use consensus_core::admission::TaskKind;
 use consensus_store::Records;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
@@ -46,8 +47,12 @@ impl TaskService {
             (document, task.created())
         });
         let Some((document, elements)) = deferred else {
-            let spec = stored_document(&self.find(id)?.record.document)?;
-            return stated(&spec)?.and(&self.inherited_at_submission(id)?).map_err(no_place);
+            let record = self.find(id)?.record;
+            let spec = stored_document(&record.document)?;
+            let all = stated(&spec)?.and(&self.inherited_at_submission(id)?).map_err(no_place)?;
+
+            // A restricted task may begin to write a volume during its snapshot.
+            return if record.admission.kind == TaskKind::Snapshot { self.and_volumes(all, &spec) } else { Ok(all) };
         };
 
         let mut all = stated(&stored_document(&document)?)?.and(&self.deferred_restrictions(id)?).map_err(no_place)?;
