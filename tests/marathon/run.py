@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Trains on several servers through a seeded list of disruptions, then checks the weights and the bill.
+"""Trains on several servers through a seeded list of disruptions, then checks the weights, the outputs and the bill.
 
 docs/internals/trials.md describes the set-up and the checks.
 """
@@ -7,6 +7,7 @@ docs/internals/trials.md describes the set-up and the checks.
 import argparse
 import contextlib
 import importlib
+import itertools
 import os
 import shutil
 import signal
@@ -80,6 +81,17 @@ def enter_folder() -> Path:
     return folder
 
 
+def compare_outputs(found: dict[str, list[str]], expected: dict[str, list[str]], ranks: int) -> None:
+    names = {"best.pt", *(f"history-{rank}.csv" for rank in range(ranks))}
+    if found.keys() != names or expected.keys() != names:
+        raise Failure(f"the outputs are {sorted(found)}, and those of an undisturbed run {sorted(expected)}")
+
+    for name in sorted(names):
+        for number, (line, wanted) in enumerate(itertools.zip_longest(found[name], expected[name]), 1):
+            if line != wanted:
+                raise Failure(f"line {number} of {name} is {line!r}, and in an undisturbed run {wanted!r}")
+
+
 def race(arguments: argparse.Namespace, federation: Federation, site: Site) -> None:
     task = Task("marathon", federation.origin, site)
     disruptor = Disruptor(federation, task)
@@ -95,10 +107,14 @@ def race(arguments: argparse.Namespace, federation: Federation, site: Site) -> N
     results = task.results()
     steps = results[0]["steps"]
 
-    expected = Task("undisturbed", federation.origin, site, steps).results()
+    undisturbed = Task("undisturbed", federation.origin, site, steps)
+    expected = undisturbed.results()
     if [rank["weights"] for rank in results] != [rank["weights"] for rank in expected]:
         raise Failure(f"after {steps} steps, the weights differ from an undisturbed run's")
     print(f"after {steps} steps, the weights of every rank equal an undisturbed run's")
+
+    compare_outputs(task.earlier_outputs(), undisturbed.earlier_outputs(), site.ranks)
+    print("so do the best model and the history of every rank")
 
     bill.check(federation, task, results[0]["journal"], arguments.slack)
     print(f"the bill equals the work kept, within {arguments.slack:g} s for each run")

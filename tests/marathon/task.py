@@ -128,3 +128,9 @@ class Task:
         if len(files) != self.ranks:
             raise Failure(f"only these ranks returned outputs: {[file.name for file in files]}")
         return [json.loads(file.read_text()) for file in files]
+
+    def earlier_outputs(self) -> dict[str, list[str]]:
+        """The lines of the other files that `results` has fetched, which the program wrote along the way."""
+        top = self.folder / "result"
+        files = [file for file in top.rglob("*") if file.is_file() and not file.match("result/rank-*.json")]
+        return {str(file.relative_to(top)): file.read_text().splitlines() for file in files}

@@ -60,6 +60,9 @@ pub struct Restore {
     pub ranks: u32,
     /// Whether ranks do without each other's shards.
     pub own_shards: bool,
+    /// The checkpoint is in a shared folder, so the ranks other than the first get only their outputs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shared: bool,
 }
 
 /// A movement of chunks between one rank and the store.

@@ -31,6 +31,12 @@ pub struct RankCheckpoint {
     pub has_ended: bool,
     /// The rank is out of contact, and this is its last report.
     pub is_stale: bool,
+    /// How many of its checkpoints it packed only because its outputs had changed.
+    pub extra_parts: u64,
+    /// When the save in its latest checkpoint ended, in Unix ms on its server. 0 if it has made none, or has no outputs.
+    pub saved_at_ms: u64,
+    /// Its latest checkpoint has all that it wrote to its outputs before this time. `None` if there is nothing to wait for.
+    pub outputs_until_ms: Option<u64>,
 }
 
 /// Lets the ranks log in to each other. All get the same `addresses`, by rank, and the same secret `key`.

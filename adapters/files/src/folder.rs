@@ -22,3 +22,6 @@ pub use parts::{Content, Entry, EntryKind, Part, SourceFile, split};
 pub use pattern::{Pattern, Position, is_pattern, matches_path, split_pattern};
 pub use scan::list_dataset;
 pub use scan::{IGNORE_FILE, Listing, Scan, Selection, list, list_up_to, scan};
+
+/// The folder of a checkpoint that has the run's outputs. It is no part of what the program saved.
+pub const SAVED_OUTPUTS: &str = ".causeway-outputs";

@@ -6,6 +6,7 @@
 
 use crate::archive::{ArchiveError, ENTRIES_MAX, HeaderLimit, Packed, to_file};
 use crate::delivery::{Descriptor, merge};
+use crate::folder::SAVED_OUTPUTS;
 use cpi::ids::ContentDigest;
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{File, Metadata};
@@ -176,7 +177,7 @@ impl<'a, W: Write> Union<'a, W> {
                 Some(Content::Link(target)) => self.tar.append_link(&mut header, &path, target)?,
                 None => self.tar.append_data(&mut header, &path, io::empty())?,
                 Some(Content::File(_, _, length)) => {
-                    if !inherited && self.writers.contains(&rank) {
+                    if !inherited && self.writers.contains(&rank) && !path.starts_with(SAVED_OUTPUTS) {
                         header.set_username(&format!("{WRITER}{rank}"))?;
                     }
                     let mut bytes = (&mut entry).take(*length);

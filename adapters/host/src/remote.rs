@@ -272,6 +272,9 @@ impl Adapter for PluginAdapter {
         let mut rank = RankCheckpoint::default();
         (rank.sequence, rank.saves) = (reply.sequence, reply.saves);
         (rank.is_behind, rank.has_ended) = (reply.is_behind, reply.has_ended);
+        rank.extra_parts = reply.extra_parts;
+        rank.saved_at_ms = reply.saved_at_ms;
+        rank.outputs_until_ms = reply.outputs_until_ms;
         Ok(rank)
     }
 

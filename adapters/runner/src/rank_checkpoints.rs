@@ -25,12 +25,16 @@ const REPORT: &str = "rank-checkpoint.json";
 const COMBINED: &str = "checkpoint-combined";
 
 /// A rank's last report. See [`RankCheckpoint`].
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 struct Report {
     sequence: u64,
     saves: u64,
     is_behind: bool,
     has_ended: bool,
+    extra_parts: u64,
+    saved_at_ms: u64,
+    outputs_until_ms: Option<u64>,
 }
 
 fn read_report(folder: &GatewayFolder) -> Option<Report> {
@@ -55,8 +59,15 @@ impl proto::run_ranks_server::RunRanks for RanksService {
         let store = move || -> std::io::Result<()> {
             // After a new connection, a runner that is behind no longer knows the count.
             let saves = read_report(&folder).map_or(0, |before| before.saves).max(state.saves);
-            let report =
-                Report { sequence: state.sequence, saves, is_behind: state.is_behind, has_ended: state.has_ended };
+            let report = Report {
+                sequence: state.sequence,
+                saves,
+                is_behind: state.is_behind,
+                has_ended: state.has_ended,
+                extra_parts: state.extra_parts,
+                saved_at_ms: state.saved_at_ms,
+                outputs_until_ms: state.outputs_until_ms,
+            };
             replace_file(&folder.0.join(REPORT), &serde_json::to_vec(&report)?)
         };
         let stored = tokio::task::spawn_blocking(store).await.unwrap_or_else(|error| Err(error.into()));
@@ -78,10 +89,16 @@ fn state_of(
     let (sequence, mut rank) = (found.as_ref().map_or(0, |found| found.sequence), RankCheckpoint::default());
     rank.is_stale = !is_current && report.as_ref().is_some_and(|report| !report.has_ended);
     // Until a rank's first report, its stored checkpoint is all that is known.
-    let report = report.unwrap_or(Report { sequence, saves: sequence, is_behind: false, has_ended: false });
+    let report = report.unwrap_or(Report { sequence, saves: sequence, ..Report::default() });
     (rank.sequence, rank.saves) = (sequence, report.saves);
     (rank.is_behind, rank.has_ended) =
         (report.is_behind || report.sequence != sequence, report.has_ended || has_run_ended);
+    rank.extra_parts = report.extra_parts;
+    rank.saved_at_ms = report.saved_at_ms;
+
+    // The report on a part follows the part.
+    rank.outputs_until_ms =
+        report.outputs_until_ms.map(|until_ms| if report.sequence == sequence { until_ms } else { 0 });
     (rank, found)
 }
 

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 /// Each run adds a step, to which rank 1 contributes what rank 0 has written. In the second run rank 1 ends last.
-const SCRIPT: &str = "cd ckpt; \
+/// Each rank also has an output of its own, to which both runs append.
+const SCRIPT: &str = "echo run >> own-$CAUSEWAY_RANK; cd ckpt; \
     if [ $CAUSEWAY_RANK = 0 ]; then echo index >> index; fi; \
     if [ -z \"$CAUSEWAY_CHECKPOINT_RESTORED\" ]; then n=1; else n=2; fi; \
     if [ $CAUSEWAY_RANK = 1 ]; then \
@@ -41,7 +42,7 @@ async fn ranks_share_a_folder_only_where_their_workers_do() {
     task["max_runtime"] = json!("10m");
     task["shared_folder"] = json!("ckpt");
     task["checkpoint"] = json!("ckpt");
-    task["outputs"] = json!([{ "path": "ckpt/" }]);
+    task["outputs"] = json!([{ "path": "ckpt/" }, { "path": "own-*" }]);
     task["retry"] = json!({ "max_attempts": 2, "on_exit": [75] });
 
     let client = ring.client(0).unwrap();
@@ -65,6 +66,9 @@ async fn ranks_share_a_folder_only_where_their_workers_do() {
     ok(&ring, &format!("task artifacts {id} --output results"));
     let seen = std::fs::read_to_string(ring.folder().join("results/ckpt/seen")).unwrap();
     assert_eq!(seen, "index\n".repeat(3));
+    for own in ["results/own-0", "results/own-1"] {
+        assert_eq!(std::fs::read_to_string(ring.folder().join(own)).unwrap(), "run\nrun\n", "{own}");
+    }
     assert!(!ring.folder().join("results/ckpt/.causeway-ranks").exists());
     ring.wait_until("the runs' folders are removed", || async { common.read_dir().unwrap().next().is_none() }).await;
 }

@@ -1,5 +1,7 @@
 """The training loop of both programs: steps, sharded checkpoints, and a journal of the work that they hold.
 
+Among the outputs, each rank appends every step to its history, and rank 0 writes a best model once, before the first save.
+
 With STEPS set, it takes that many steps at full speed. Otherwise it goes on until a rank finds the file `finish`.
 The file `hang` makes its rank hang.
 """
@@ -19,7 +21,9 @@ RANKS = int(os.environ["CAUSEWAY_RANKS"])
 FENCE = os.environ["CAUSEWAY_FENCE"]
 
 CHECKPOINTS = Path("checkpoints")
+RESULT = Path("result")
 STEP_S = 0.5
+BEST_STEP = 3
 # A run saves early, and then leaves even a busy machine the time to pack each save.
 FIRST_SAVE = 6
 STEPS_PER_SAVE = 24
@@ -60,6 +64,14 @@ def save(model: Model, step: int, journal: dict[str, Any]) -> None:
         shutil.rmtree(old)
 
 
+def record(model: Model, step: int) -> None:
+    RESULT.mkdir(exist_ok=True)
+    with (RESULT / f"history-{RANK}.csv").open("a") as history:
+        print(f"{step},{model.weights()}", file=history)
+    if RANK == 0 and step == BEST_STEP:
+        (RESULT / "best.pt").write_text(model.weights())
+
+
 def train(model: Model) -> None:
     terminated = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: terminated.set())
@@ -78,6 +90,7 @@ def train(model: Model) -> None:
 
         step += 1
         model.step(step)
+        record(model, step)
         must_stop, is_done = model.all_reduce([terminated.is_set(), step == last_step or Path("finish").exists()])
 
         now = time.time()
@@ -102,6 +115,5 @@ def train(model: Model) -> None:
             sys.exit(128 + signal.SIGTERM)
         time.sleep(STEP_S)
 
-    Path("result").mkdir(exist_ok=True)
     result = {"steps": step, "weights": model.weights(), "journal": journal}
-    Path(f"result/rank-{RANK}.json").write_text(json.dumps(result))
+    (RESULT / f"rank-{RANK}.json").write_text(json.dumps(result))

@@ -1,6 +1,7 @@
 //! Cuts a checkpoint folder into a spool. What the last delivered checkpoint has is not copied, and its unchanged large
 //! files are not even read.
 
+use super::outputs::{AddOutputs, SAVED_OUTPUTS, SavedBefore, Sink};
 use super::tree::{Entry, Listing};
 use super::unfinished::UNFINISHED;
 use super::{Checkpoints, State};
@@ -22,18 +23,23 @@ use std::time::SystemTime;
 struct Base {
     files: HashMap<PathBuf, Vec<Chunk>>,
     versions: HashSet<ContentDigest>,
+    outputs: HashMap<PathBuf, Content>,
 }
 
 impl Base {
     fn read(store: &Path) -> Option<Self> {
         let spool = Spool::base(store)?;
         let mut files = HashMap::new();
+        let mut outputs = HashMap::new();
         for entry in spool.descriptor().ok()?.manifest.entries() {
+            if entry.path.starts_with(SAVED_OUTPUTS) && entry.content.parts().is_some() {
+                outputs.insert(entry.path.clone(), entry.content.clone());
+            }
             if let Content::File(chunks) = entry.content {
                 files.insert(entry.path.strip_prefix(UNFINISHED).unwrap_or(&entry.path).to_owned(), chunks);
             }
         }
-        Some(Self { files, versions: spool.origin().map(|origin| origin.versions).unwrap_or_default() })
+        Some(Self { files, outputs, versions: spool.origin().map(|origin| origin.versions).unwrap_or_default() })
     }
 }
 
@@ -54,7 +60,12 @@ impl Checkpoints {
     }
 
     /// Writes the spool of the next checkpoint. Returns the digest and the length of its descriptor.
-    pub(super) fn cut(&self, listing: &Listing, state: &State) -> io::Result<(ContentDigest, u64)> {
+    pub(super) fn cut(
+        &self,
+        listing: &Listing,
+        state: &State,
+        add_outputs: AddOutputs<'_>,
+    ) -> io::Result<(ContentDigest, u64)> {
         let sequence = state.next_sequence();
         let rank = self.rank.map_or(0, |rank| rank.number);
         let header = Header {
@@ -117,6 +128,9 @@ impl Checkpoints {
                 snapshot.add(store::Entry { content: Content::Link(target), ..entry })?;
             }
         }
+
+        let before = SavedBefore { files: base.outputs, versions: base.versions };
+        add_outputs(&mut Sink::Chunks(&mut snapshot, &before))?;
         snapshot.finish(header)
     }
 

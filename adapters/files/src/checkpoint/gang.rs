@@ -15,9 +15,13 @@ use adapter_contract::job::CheckpointFound;
 use cpi::reason::ReasonCode;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const STATE: &str = "checkpoint-ranks.json";
+/// A rank's part must have its outputs up to this long after the save, which covers a burst and the servers' clocks.
+const OUTPUTS_MARGIN_MS: u64 = 250;
+/// A gang that saves faster than a rank packs its outputs then gets a checkpoint with that rank's latest.
+const OUTPUTS_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// What has been seen of a gang's checkpoints.
 #[derive(Debug, Default)]
@@ -35,6 +39,8 @@ pub struct GangProgress {
     needs_names: bool,
     /// The number of ranks that had ended when the archives were last compared.
     ended_when_compared: usize,
+    /// Since when a save has been waiting for a rank's outputs.
+    awaits_outputs: Option<Instant>,
 }
 
 /// The counts of saves have put different steps together. They may stay out of phase for good, so until the next
@@ -52,6 +58,8 @@ struct LastCheckpoint {
     size_bytes: u64,
     /// The sum of the ranks' saves.
     saves: u64,
+    /// The end of its save, on the ranks' clocks.
+    saved_at_ms: u64,
     made_at: Instant,
     /// When the first checkpoint with these saves was made. Later ones added only logs.
     saved_at: Instant,
@@ -82,6 +90,11 @@ impl CombineError {
             Self::Other(error) => error,
         }
     }
+}
+
+/// The number of a rank's parts, without those that it packed for its outputs alone.
+fn parts_of(rank: &RankCheckpoint) -> u64 {
+    rank.sequence.saturating_sub(rank.extra_parts)
 }
 
 fn incomplete() -> AdapterError {
@@ -130,9 +143,12 @@ impl GangProgress {
         self.needs_names = !is_together && self.may_have_caught_up(has_failed.is_some());
 
         // A rank's first part may have only what was restored.
-        let is_new = sequence > after && (after > 0 || ranks.iter().any(|rank| rank.sequence > 1 || rank.saves > 0));
-        if self.may_lack_restored_files() {
+        let is_new = sequence > after && (after > 0 || ranks.iter().any(|rank| parts_of(rank) > 1 || rank.saves > 0));
+        if self.may_lack_restored_files() || self.would_outdate_outputs(after) {
             return Ok(None);
+        }
+        if is_new && self.lacks_outputs() {
+            return if has_failed == Some(true) { Err(incomplete()) } else { Ok(None) };
         }
         if has_failed.is_some() && is_new && !is_together {
             // Ranks that succeeded have completed their saves. Otherwise `combine_saves` may find in their paths what
@@ -156,6 +172,25 @@ impl GangProgress {
         let lacks_part =
             |writer: &usize| self.ranks.get(*writer).is_none_or(|rank| rank.is_stale || rank.sequence == 0);
         !self.ranks.iter().any(writes) && self.alignment.writers().iter().any(lacks_part)
+    }
+
+    /// Whether only logs are new, so that the last checkpoint has the ranks' outputs from nearer to the save.
+    fn would_outdate_outputs(&self, after: u64) -> bool {
+        let is_same_save = |last: &LastCheckpoint| (last.saves, last.saved_at_ms) == (self.saves(), self.saved_at_ms());
+        self.last.as_ref().is_some_and(|last| last.sequence <= after && is_same_save(last))
+            && self.ranks.iter().any(|rank| rank.outputs_until_ms.is_some())
+    }
+
+    /// Whether a rank's part is missing, or lacks outputs that the rank had written at the save.
+    fn lacks_outputs(&mut self) -> bool {
+        let needed_ms = self.saved_at_ms().saturating_add(OUTPUTS_MARGIN_MS);
+        let with_outputs = || self.ranks.iter().filter_map(|rank| Some((rank, rank.outputs_until_ms?)));
+        if with_outputs().any(|(rank, _)| rank.is_stale || rank.sequence == 0) {
+            return true;
+        }
+
+        let is_behind = with_outputs().any(|(_, until_ms)| until_ms <= needed_ms);
+        is_behind && self.awaits_outputs.get_or_insert_with(Instant::now).elapsed() < OUTPUTS_WAIT_MAX
     }
 
     fn may_have_caught_up(&self, has_result: bool) -> bool {
@@ -187,11 +222,19 @@ impl GangProgress {
         let made_at = Instant::now();
         let saved_at = self.last.as_ref().filter(|last| last.saves == saves).map_or(made_at, |last| last.saved_at);
         let size_bytes = content_bytes(&found.source).unwrap_or(found.size_bytes);
-        self.last = Some(LastCheckpoint { sequence: found.sequence, size_bytes, saves, made_at, saved_at });
+        let saved_at_ms = self.saved_at_ms();
+        self.last =
+            Some(LastCheckpoint { sequence: found.sequence, size_bytes, saves, saved_at_ms, made_at, saved_at });
+        self.awaits_outputs = None;
     }
 
     fn sequence(&self) -> u64 {
-        self.ranks.iter().map(|rank| rank.sequence).fold(0, u64::saturating_add)
+        self.ranks.iter().map(parts_of).fold(0, u64::saturating_add)
+    }
+
+    /// The end of the latest save. Ranks that only append to files count if no rank does more.
+    fn saved_at_ms(&self) -> u64 {
+        self.ranks.iter().map(|rank| (rank.saves > 0, rank.saved_at_ms)).max().map_or(0, |(_, at_ms)| at_ms)
     }
 
     fn ended(&self) -> usize {

@@ -5,6 +5,8 @@
 //! meanwhile. Logs and databases (`open_files`) are exempt. The draft is published once the command has outlived the last write, so that
 //! a crash cannot slip a torn file into it. `damage` recognises such files, and [`Monitor`] drives the steps.
 //!
+//! Each checkpoint also has the run's [`Outputs`], as they were at that save.
+//!
 //! All state that outlives an attempt is in the store folder, so an attempt can run in a forked process.
 
 mod alignment;
@@ -13,10 +15,12 @@ mod capture;
 mod cut;
 mod damage;
 mod deletions;
+mod following;
 mod formats;
 pub mod gang;
 mod monitor;
 mod open_files;
+mod outputs;
 mod restore;
 mod resumed;
 mod schedule;
@@ -31,8 +35,10 @@ mod unfinished;
 pub use damage::Ending;
 pub(crate) use deletions::agreed_deletions;
 pub use monitor::Monitor;
+pub use outputs::{Outputs, OutputsOfRun};
+pub(crate) use outputs::{place_of, rank_of};
 pub use restore::{RESTORED_INPUT, clear_for_restore, restored_folder};
-pub use restore::{restored_in_chunks, reusable_bytes};
+pub use restore::{restore_only_outputs, restored_in_chunks, reusable_bytes};
 pub use schedule::{Attempt, Schedule, interval_ms};
 pub use selection::{RESTORED_ASIDE, Selection};
 pub(crate) use tree::is_log_name;
@@ -44,7 +50,9 @@ use adapter_contract::job::{CheckpointFound, RunCheckpoint};
 use baseline::Baseline;
 use cpi::ids::ContentDigest;
 use damage::{CRASH_WINDOW, Damage, Observations};
+use following::PackedOutputs;
 use open_files::OpenFiles;
+use outputs::{Moment, SAVED_OUTPUTS, Sink};
 use resumed::Restored;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -91,6 +99,8 @@ struct State {
     /// The steps that the latest checkpoint has under [`UNFINISHED`].
     #[serde(default)]
     set_aside: Vec<Unfinished>,
+    #[serde(default)]
+    outputs: PackedOutputs,
 }
 
 impl State {
@@ -136,6 +146,8 @@ struct Draft {
     /// The steps that must have a successor before it is published.
     #[serde(default)]
     unfinished: Vec<Unfinished>,
+    #[serde(default)]
+    outputs: PackedOutputs,
 }
 
 /// The file because of which a draft waits.
@@ -172,6 +184,7 @@ pub struct Checkpoints {
     observed: Observations,
     open_files: OpenFiles,
     selection: Option<Arc<Selection>>,
+    outputs: Option<Outputs>,
     rank: Option<Rank>,
     in_chunks: bool,
     /// On rank 0: the step folders that its command has deleted, oldest first.
@@ -193,6 +206,7 @@ impl Checkpoints {
             observed: Observations::default(),
             open_files: OpenFiles::default(),
             selection: None,
+            outputs: None,
             rank: None,
             in_chunks: false,
             deleted_steps: Vec::new(),
@@ -227,6 +241,13 @@ impl Checkpoints {
         self
     }
 
+    /// Saves these outputs with each checkpoint.
+    #[must_use]
+    pub fn with_outputs(mut self, outputs: Option<Outputs>) -> Self {
+        self.outputs = outputs;
+        self
+    }
+
     /// Treats the folder's present contents as saved. Call this before the command starts, so that a restored
     /// checkpoint is not copied again.
     pub fn skip_current(&self) -> io::Result<()> {
@@ -255,6 +276,8 @@ impl Checkpoints {
         } else {
             baseline.series.clear();
         }
+        self.outputs.iter().for_each(|outputs| outputs.skip(&listing));
+        self.note_unsaved_outputs(&listing)?;
         let began = Some(SystemTime::now());
         let restored = is_restored.then(|| self.describe_restored(&listing));
 
@@ -308,9 +331,10 @@ impl Checkpoints {
         resume: Option<&dyn Fn()>,
     ) -> io::Result<Option<PathBuf>> {
         let state = read_state(&self.store)?;
-        let mut before = self.list(&tree::writers(&pids()))?;
+        let writers = tree::writers(&pids());
+        let mut before = self.list(&writers)?;
         let confirmed = state.take_confirmed(&mut before);
-        if !state.lacks(&before) {
+        if !state.lacks(&before) && !self.lacks_only_outputs(&state, &before) {
             return Ok(None);
         }
 
@@ -352,6 +376,8 @@ impl Checkpoints {
 
         // Without space for the copies, the run stays paused.
         let resume = resume.filter(|_| before.capture(&self.store).is_ok());
+        let read_at = SystemTime::now();
+        let outputs = self.outputs.as_ref().inspect(|outputs| outputs.scan(&writers));
         if let Some(resume) = resume {
             // A process may have finished a write after it was signalled to stop.
             let now = list()?;
@@ -364,7 +390,8 @@ impl Checkpoints {
 
         let fingerprint = before.fingerprint(false);
         set_aside.iter().for_each(|step| step.set_aside(&mut before));
-        let packed = self.pack(&before, &state);
+        let moment = outputs.map(|outputs| outputs.moment(&before, state.saves_with(&before), read_at));
+        let packed = self.pack(&before, &state, moment);
         let after = list()?;
 
         // Packing fails if a file is removed or truncated meanwhile, so check for changes first.
@@ -437,7 +464,9 @@ impl Checkpoints {
 
     /// Call this just before sending SIGTERM or SIGKILL to the run's processes.
     pub fn before_signal(&mut self, pids: &[i32]) {
-        if let Ok(listing) = self.list(&tree::writers(pids)) {
+        let writers = tree::writers(pids);
+        self.outputs.iter().for_each(|outputs| outputs.before_signal(&writers));
+        if let Ok(listing) = self.list(&writers) {
             self.observed.update(&listing, pids, true);
         }
     }
@@ -453,7 +482,9 @@ impl Checkpoints {
         if self.rank.is_some() {
             std::fs::write(self.store.join(FINAL), "")?;
         }
+        self.outputs.iter().for_each(|outputs| outputs.end(&self.observed));
         let mut listing = self.list(&Writers::new())?;
+        self.note_unsaved_outputs(&listing)?;
         self.review(&listing, self.observed.exited.unwrap_or_else(SystemTime::now))?;
         let mut state = read_state(&self.store)?;
         let steps = StepReview::of(&listing, &state, self.rank);
@@ -482,17 +513,23 @@ impl Checkpoints {
             listing.entries.extend(set_aside);
             listing.entries.sort_unstable_by(|one, other| one.path.cmp(&other.path));
         }
-        if !state.lacks(&listing) {
+        if !state.lacks(&listing) && !self.lacks_only_outputs(&state, &listing) {
             return Ok((Outcome::Unchanged, left_out));
         }
-        if state.draft.take().is_none_or(|draft| draft.fingerprint != listing.fingerprint(true)) {
-            state.draft = Some(self.pack(&listing, &state)?);
+        let is_outdated = |draft: Draft| {
+            draft.fingerprint != listing.fingerprint(true)
+                || self.first_unsaved_output(&draft.outputs, &listing).is_some()
+        };
+        if state.draft.take().is_none_or(is_outdated) {
+            let saves = state.saves_with(&listing);
+            let moment = self.outputs.as_ref().map(|outputs| outputs.moment(&listing, saves, SystemTime::now()));
+            state.draft = Some(self.pack(&listing, &state, moment)?);
             self.write_state(&state)?;
         }
         Ok((self.publish()?, left_out))
     }
 
-    fn pack(&self, listing: &Listing, state: &State) -> io::Result<Draft> {
+    fn pack(&self, listing: &Listing, state: &State, moment: Option<Moment>) -> io::Result<Draft> {
         // An archive has every name of a file in full, with zeros for its holes.
         let bytes = if self.in_chunks { listing.bytes() } else { listing.length_bytes() };
         if bytes > self.bytes_max {
@@ -504,14 +541,21 @@ impl Checkpoints {
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
         }
 
+        let is_extra = state.fingerprint.is_some() && self.lacks_only_outputs(state, listing);
+        let mut outputs = state.outputs.next(moment.as_ref(), is_extra);
+        let mut add_outputs = |sink: &mut Sink<'_, '_>| -> io::Result<()> {
+            outputs.warning = moment.as_ref().map_or(Ok(None), |moment| moment.pack(sink, self.bytes_max - bytes))?;
+            Ok(())
+        };
+
         // The previous checkpoint was kept until now, because a reader may just have been given its path.
         let latest = state.next_sequence() - 1;
         let packed = if self.in_chunks {
             Spool::remove_before(&self.store, latest);
-            self.cut(listing, state)
+            self.cut(listing, state, &mut add_outputs)
         } else {
             let _ = std::fs::remove_file(self.archive(latest.saturating_sub(1)));
-            listing.pack(&self.store.join(DRAFT), &self.inside, self.rank)
+            listing.pack(&self.store.join(DRAFT), &self.inside, self.rank, &mut add_outputs)
         };
         let (digest, size_bytes) = packed.inspect_err(|_| self.remove_draft(state))?;
 
@@ -527,6 +571,7 @@ impl Checkpoints {
             hold: None,
             set_aside: Vec::new(),
             unfinished: Vec::new(),
+            outputs,
         })
     }
 
@@ -538,7 +583,8 @@ impl Checkpoints {
     /// Makes the draft, if there is one, the latest checkpoint.
     fn publish(&self) -> io::Result<Outcome> {
         let State { latest, draft, began, restored, .. } = read_state(&self.store)?;
-        let Some(Draft { digest, size_bytes, fingerprint, contents, saves, baseline, set_aside, .. }) = draft else {
+        let Some(Draft { digest, size_bytes, fingerprint, contents, saves, baseline, set_aside, outputs, .. }) = draft
+        else {
             return Ok(Outcome::Unchanged);
         };
         let sequence = latest.map_or(1, |latest| latest.sequence + 1);
@@ -558,12 +604,14 @@ impl Checkpoints {
             began,
             restored,
             set_aside,
+            outputs,
         })?;
         Ok(Outcome::Saved(found))
     }
 
     fn list(&self, writers: &Writers) -> io::Result<Listing> {
         let mut listing = Listing::selected(&self.root, &self.path, writers, self.selection.as_deref())?;
+        listing.entries.retain(|entry| !entry.path.starts_with(SAVED_OUTPUTS));
         self.open_files.classify(&mut listing);
         listing.keeps_outside_links |= self.in_chunks;
 
@@ -596,7 +644,10 @@ pub fn latest(store: &Path) -> io::Result<Option<CheckpointFound>> {
 pub fn of_rank(store: &Path) -> io::Result<RankCheckpoint> {
     // In this order, because the marker is removed after the state is written.
     let mut rank = RankCheckpoint { is_behind: store.join(BEHIND).exists(), ..Default::default() };
+    rank.outputs_until_ms = following::outputs_until_ms(store);
     let state = read_state(store)?;
+    rank.extra_parts = state.outputs.extra_parts;
+    rank.saved_at_ms = state.outputs.stamp.saved_at.map_or(0, following::unix_ms);
     (rank.sequence, rank.saves) = (state.latest.map_or(0, |latest| latest.sequence), state.saves);
     rank.has_ended = store.join(FINAL).exists();
     Ok(rank)

@@ -8,7 +8,7 @@ use super::deletions::StepWatch;
 use super::schedule::SPACING_MS;
 use super::tree::{self, Entry, Listing};
 use super::unfinished::{Fate, Unfinished};
-use super::{Attempt, Checkpoints, Outcome, Review, Schedule, read_state};
+use super::{Attempt, Checkpoints, Outcome, Review, Schedule, State, read_state};
 use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
@@ -23,6 +23,10 @@ const POLL_MS_MAX: u64 = 60_000;
 const POLLS_COMPARED: usize = 3;
 /// Ranks wait no longer for a quiet folder, so that they pack the same save even if saves are frequent.
 const RANK_QUIET_MAX: Duration = Duration::from_secs(1);
+
+/// A rank that packs a part for its outputs alone then rests for at least this long, and this many times as long as that took.
+const OUTPUTS_SPACING_MS: u64 = 3000;
+const OUTPUTS_COST_FACTOR: u64 = 10;
 
 /// The checkpoint state of a running command.
 #[derive(Debug)]
@@ -45,6 +49,11 @@ pub struct Monitor {
     is_hastened: bool,
     /// The latest attempt was made for logs alone, and so does not delay the next.
     is_for_logs: bool,
+    /// When the attempt in progress began, if it is made for outputs alone, and when the next such is due.
+    for_outputs_ms: Option<u64>,
+    outputs_due_ms: u64,
+    /// Which outputs the latest checkpoint lacks.
+    outputs_warning: Option<String>,
     has_succeeded: bool,
     has_active_database: bool,
     steps: StepWatch,
@@ -70,6 +79,9 @@ impl Monitor {
             step_warning: None,
             is_hastened: false,
             is_for_logs: false,
+            for_outputs_ms: None,
+            outputs_due_ms: now_ms,
+            outputs_warning: None,
             has_succeeded: false,
             has_active_database: false,
             steps: StepWatch::default(),
@@ -93,7 +105,7 @@ impl Monitor {
 
     /// Why nothing is being saved, in a line for the user.
     pub fn warning(&self) -> Option<&str> {
-        self.error.as_deref().or(self.step_warning.as_deref()).or(self.warning.as_deref())
+        [&self.error, &self.step_warning, &self.warning, &self.outputs_warning].into_iter().find_map(Option::as_deref)
     }
 
     /// Examines the folder, and returns the attempt to make now. May publish a checkpoint. Blocks.
@@ -116,7 +128,8 @@ impl Monitor {
     }
 
     fn examine(&mut self, now_ms: u64, pids: &[i32]) -> io::Result<Option<Attempt>> {
-        let mut listing = self.checkpoints.list(&tree::writers(pids))?;
+        let writers = tree::writers(pids);
+        let mut listing = self.checkpoints.list(&writers)?;
         if self.is_other_rank() {
             self.checkpoints.follow_deletions(&mut listing)?;
         }
@@ -132,9 +145,12 @@ impl Monitor {
         if self.checkpoints.rank.is_some() {
             self.checkpoints.quiet = self.checkpoints.quiet.min(RANK_QUIET_MAX);
         }
+        let outputs = self.checkpoints.poll_outputs(&listing, &writers)?;
         let review = self.checkpoints.review(&listing, SystemTime::now())?;
         let is_behind = self.checkpoints.note_behind(&listing)?;
+        self.checkpoints.note_unsaved_outputs(&listing)?;
         let state = read_state(&self.checkpoints.store)?;
+        self.outputs_warning.clone_from(&state.outputs.warning);
 
         let undecided: Vec<&Unfinished> =
             state.set_aside.iter().filter(|step| step.fate(&listing) == Fate::Unchanged).collect();
@@ -143,7 +159,7 @@ impl Monitor {
         state.take_confirmed(&mut listing);
         undecided.iter().for_each(|step| step.set_aside(&mut listing));
 
-        let is_urgent = is_behind || undecided.len() < state.set_aside.len();
+        let is_urgent = is_behind || outputs.is_exposed || undecided.len() < state.set_aside.len();
         self.is_hastened &= is_urgent && !matches!(review, Review::Published);
         match review {
             Review::Waiting => return Ok(None),
@@ -172,13 +188,20 @@ impl Monitor {
                 .filter(|_| is_late && !self.is_other_rank())
                 .map(|why| format!("no checkpoint is being saved: {why}"));
             self.schedule.found_idle();
-            return Ok(None);
+            return Ok(self.attempt_for_outputs(now_ms, &state, &listing));
         }
         self.warning = self.schedule.is_overdue(now_ms).then(|| {
             let busy = &self.busy;
             format!("no checkpoint is being saved: {busy:?} is always being written, or was left incomplete")
         });
-        let Some(attempt) = self.schedule.attempt(now_ms) else { return Ok(self.early_attempt(now_ms, &listing)) };
+        if outputs.must_wait {
+            return Ok(None);
+        }
+        let Some(attempt) = self.schedule.attempt(now_ms) else {
+            return Ok(self
+                .early_attempt(now_ms, &listing)
+                .or_else(|| self.attempt_for_outputs(now_ms, &state, &listing)));
+        };
         let Some(busy) = self.checkpoints.busy(attempt, &listing) else { return Ok(Some(attempt)) };
         self.note_busy(busy);
         self.schedule.found_busy(now_ms);
@@ -197,6 +220,17 @@ impl Monitor {
         let is_due = !has_failed && now_ms >= self.staged_ms.saturating_add(SPACING_MS);
         let has_save = listing.entries.iter().any(Entry::is_state);
         (is_due && has_save && self.checkpoints.busy(Attempt::Live, listing).is_none()).then_some(Attempt::Live)
+    }
+
+    /// Packs the outputs of a rank that follows, apart from the schedule of its saves.
+    fn attempt_for_outputs(&mut self, now_ms: u64, state: &State, listing: &Listing) -> Option<Attempt> {
+        if now_ms < self.outputs_due_ms || !self.checkpoints.lacks_only_outputs(state, listing) {
+            return None;
+        }
+
+        self.for_outputs_ms = Some(now_ms);
+        self.is_for_logs = true;
+        Some(Attempt::Live)
     }
 
     /// A warning keeps naming one file, so that it is reported once.
@@ -222,6 +256,12 @@ impl Monitor {
     /// Records the result of [`Checkpoints::stage`].
     pub fn attempt_ended(&mut self, result: io::Result<Option<PathBuf>>, now_ms: u64) {
         self.error = result.as_ref().err().map(failure);
+        if let Some(began_ms) = self.for_outputs_ms.take() {
+            let rest_ms = now_ms.saturating_sub(began_ms) * OUTPUTS_COST_FACTOR;
+            self.outputs_due_ms = now_ms + rest_ms.max(OUTPUTS_SPACING_MS);
+            return;
+        }
+
         match result {
             Ok(None) => (self.staged_ms, self.warning) = (now_ms, None),
             Ok(Some(busy)) => {
@@ -267,6 +307,7 @@ impl Monitor {
             self.steps = StepWatch::default();
             self.checkpoints.note_behind(&listing)?;
             let finished = self.checkpoints.finish(ending)?;
+            self.checkpoints.note_unsaved_outputs(&listing)?;
             self.checkpoints.note_behind(&listing)?;
             Ok((self.why_empty(&listing).filter(|_| !self.is_other_rank() && !self.has_succeeded), finished))
         });
@@ -276,7 +317,10 @@ impl Monitor {
                 Some(format!("no checkpoint was saved at the end, because {path:?} may be incomplete"))
             }
             Ok((_, (_, left_out))) => {
-                left_out.map(|path| format!("the last checkpoint leaves out {path:?}, which may be incomplete"))
+                let outputs = || read_state(&self.checkpoints.store).ok()?.outputs.warning;
+                let step =
+                    left_out.map(|path| format!("the last checkpoint leaves out {path:?}, which may be incomplete"));
+                step.or_else(|| outputs().filter(|_| !self.has_succeeded))
             }
             Err(error) => Some(failure(&error)),
         }

@@ -11,7 +11,7 @@
 //! | of unknown format, no shorter than in the checkpoint, and open through three saves of another file | database |
 
 use super::baseline::{Baseline, is_shard, is_temporary};
-use super::tree::{Entry, Listing};
+use super::tree::{Entry, Listing, is_log_name};
 use crate::ranks::series_of;
 use std::collections::{HashMap, HashSet};
 use std::io::Read as _;
@@ -66,6 +66,11 @@ pub(super) struct OpenFiles(HashMap<PathBuf, OpenFile>);
 
 fn has_extension(path: &Path, extensions: &str) -> bool {
     path.extension().is_some_and(|extension| extensions.split(' ').any(|known| extension == known))
+}
+
+/// Whether a file is named like one that is of use up to any length.
+pub(super) fn has_log_extension(path: &Path) -> bool {
+    has_extension(path, LOG_EXTENSIONS) || is_log_name(&path.file_name().unwrap_or_default().to_string_lossy())
 }
 
 fn head(listing: &Listing, entry: &Entry) -> Vec<u8> {

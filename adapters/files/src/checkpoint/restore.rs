@@ -1,5 +1,6 @@
 //! Gives a restored checkpoint precedence over the inputs: its folder holds what was saved, and nothing else.
 
+use super::RESTORED_ASIDE;
 use super::tree::{Listing, Writers, open};
 use crate::archive::tree::{Folder, kind};
 use crate::archive::{ArchiveError, is_safe_link};
@@ -20,6 +21,13 @@ pub const RESTORED_INPUT: &str = ".causeway/restored-checkpoint.tar";
 /// The checkpoint folder, if the run starts from a checkpoint.
 pub fn restored_folder(options: &RunOptions) -> Option<&Path> {
     options.archives.iter().find(|archive| archive.input == RESTORED_INPUT).map(|archive| Path::new(&archive.into))
+}
+
+/// For a rank other than the first, if the checkpoint is in a shared folder: the rank takes only its outputs from it.
+pub fn restore_only_outputs(options: &mut RunOptions) {
+    for archive in options.archives.iter_mut().filter(|archive| archive.input == RESTORED_INPUT) {
+        RESTORED_ASIDE.clone_into(&mut archive.into);
+    }
 }
 
 /// Call this before unpacking each archive. For a checkpoint, deletes what the inputs have put into its folder.

@@ -98,6 +98,11 @@ impl Selection {
         self
     }
 
+    /// The paths that it saves. The empty path is the run's whole folder.
+    pub(super) fn saved_paths(self) -> Vec<PathBuf> {
+        if self.paths.is_empty() { vec![PathBuf::new()] } else { self.paths }
+    }
+
     fn is_named(&self, path: &Path) -> bool {
         self.paths.iter().any(|named| path.starts_with(named))
     }
@@ -125,7 +130,7 @@ impl Selection {
     }
 
     /// Moves the contents of `from` into `to`. A named path gets exactly what was saved.
-    fn overlay(&self, from: &Folder, to: &Folder) -> io::Result<()> {
+    pub(super) fn overlay(&self, from: &Folder, to: &Folder) -> io::Result<()> {
         for name in to.list(u64::MAX).map_err(io::Error::other)? {
             let path = to.path().join(&name);
             if self.is_named(&path) && !self.is_excluded(&path) && from.stat(&name).is_err() {

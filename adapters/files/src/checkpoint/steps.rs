@@ -5,6 +5,7 @@
 use super::step_names::{FOLDER_WORDS, STEP_WORDS};
 use crate::archive::HeaderLimit;
 use crate::delivery::Descriptor;
+use crate::folder::SAVED_OUTPUTS;
 use crate::ranks::INHERITED;
 use crate::store::Content;
 use std::collections::BTreeMap;
@@ -27,7 +28,9 @@ fn step_of(path: &str, rank: usize) -> Option<(&str, u64)> {
 fn latest_steps(rank: usize, archive: &Path) -> io::Result<BTreeMap<String, u64>> {
     let mut latest = BTreeMap::new();
     visit_written(archive, &mut |path| {
-        if let Some((name, step)) = step_of(&path.to_string_lossy(), rank) {
+        if !path.starts_with(SAVED_OUTPUTS)
+            && let Some((name, step)) = step_of(&path.to_string_lossy(), rank)
+        {
             let known: &mut u64 = latest.entry(name.to_owned()).or_default();
             *known = step.max(*known);
         }

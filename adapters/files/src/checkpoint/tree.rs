@@ -3,6 +3,7 @@
 
 use super::capture::Captured;
 use super::formats::{self, Content};
+use super::outputs::{AddOutputs, Sink};
 use super::selection::{Selection, encode_outside_link};
 use crate::archive::{Attributes, ENTRIES_MAX, have_same_content};
 use crate::delivery::snapshot::read_whole;
@@ -13,7 +14,7 @@ use nix::fcntl::{OFlag, openat, readlinkat};
 use nix::sys::stat::Mode;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{File, FileType, Metadata};
-use std::io::{self, BufWriter};
+use std::io::{self, BufWriter, Write};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
@@ -83,6 +84,12 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// `None` for anything but a file, a folder or a link. A folder's entries are not counted.
+    pub fn of(path: PathBuf, meta: &Metadata, writers: &Writers) -> Option<Self> {
+        let size = if meta.is_file() { meta.len() } else { 0 };
+        (meta.is_dir() || meta.is_file() || meta.is_symlink()).then(|| Self::new(path, meta, size, writers))
+    }
+
     fn new(path: PathBuf, meta: &Metadata, size: u64, writers: &Writers) -> Self {
         let (writer, appends) = writers.get(&(meta.dev(), meta.ino())).copied().unzip();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -310,9 +317,15 @@ impl Listing {
 
     /// Writes the entries to a tar archive, and returns its digest and size. Links that leave the folder, whose
     /// absolute path for the run is `inside`, are left out: they could not be restored.
-    pub fn pack(&self, archive: &Path, inside: &Path, rank: Option<Rank>) -> io::Result<(ContentDigest, u64)> {
-        let file = Hashing::new(File::create(archive)?);
-        let mut tar = tar::Builder::new(BufWriter::with_capacity(1 << 20, file));
+    pub fn pack(
+        &self,
+        archive: &Path,
+        inside: &Path,
+        rank: Option<Rank>,
+        add_outputs: AddOutputs<'_>,
+    ) -> io::Result<(ContentDigest, u64)> {
+        let mut out = BufWriter::with_capacity(1 << 20, Hashing::new(File::create(archive)?));
+        let mut tar = tar::Builder::new(&mut out as &mut dyn Write);
         let linked = self.linked_inodes();
         for entry in &self.entries {
             let path = &entry.path;
@@ -336,7 +349,10 @@ impl Listing {
                 tar.append_link(&mut header, path, target)?;
             }
         }
-        let file = tar.into_inner()?.into_inner().map_err(io::IntoInnerError::into_error)?;
+        add_outputs(&mut Sink::Archive(&mut tar))?;
+
+        tar.into_inner()?;
+        let file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
         Ok(file.finish())
     }
 }
@@ -408,7 +424,7 @@ fn walk(
 }
 
 /// Makes `target` relative if it lies in `top`, for a link whose folder is `levels` below that.
-fn climb_to(target: &Path, top: &Path, levels: usize) -> PathBuf {
+pub(super) fn climb_to(target: &Path, top: &Path, levels: usize) -> PathBuf {
     match target.strip_prefix(top) {
         Ok(below) => std::iter::repeat_n(Path::new(".."), levels).chain([below]).collect(),
         Err(_) => target.to_owned(),

@@ -2,6 +2,7 @@
 
 use super::{Descriptor, Header};
 use crate::checkpoint::agreed_deletions;
+use crate::folder::SAVED_OUTPUTS;
 use crate::ranks::{Names, Place};
 use crate::store::{Content, Entry, FolderManifest};
 use std::collections::HashSet;
@@ -51,7 +52,8 @@ pub(crate) fn merge(parts: &[(usize, Descriptor)], writers: &[usize]) -> io::Res
                 }
 
                 if !is_inherited {
-                    entry.writer = (is_file && writers.contains(rank)).then_some(*rank as u32);
+                    let is_saved_file = is_file && !entry.path.starts_with(SAVED_OUTPUTS);
+                    entry.writer = (is_saved_file && writers.contains(rank)).then_some(*rank as u32);
                 }
                 merged.push(&entry)?;
             }

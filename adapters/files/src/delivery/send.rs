@@ -4,6 +4,7 @@ use super::link::{Request, StoreClient};
 use super::spool::{Location, Origin, Spool};
 use super::{BATCH_CHUNKS, DELETED_STEPS, invalid};
 use crate::archive::tree::Folder;
+use crate::checkpoint::place_of;
 use crate::store::{Chunk, Content, FolderManifest, decode_chunks, encode_chunks};
 use adapter_contract::chunks::{Part, PartName, StoreLink};
 use adapter_contract::vault::replace_file;
@@ -111,7 +112,8 @@ impl Sender<'_> {
         let mut originals = Originals::new();
         for entry in self.manifest.entries() {
             let Content::File(chunks) = entry.content else { continue };
-            let path: Arc<Path> = self.origin.folder.join(entry.path).into();
+            let output = place_of(&entry.path).map(Arc::from);
+            let path: Arc<Path> = output.unwrap_or_else(|| self.origin.folder.join(&entry.path).into());
 
             let mut offset = 0;
             for chunk in chunks {

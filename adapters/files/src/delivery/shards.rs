@@ -4,6 +4,8 @@
 //! files, such as rank 0's metadata, go to every rank.
 
 use super::Descriptor;
+use crate::checkpoint::rank_of;
+use crate::folder::SAVED_OUTPUTS;
 use crate::ranks::{VARIANTS, series_of};
 use crate::store::{Content, Entry, FolderManifest};
 use adapter_contract::chunks::Restore;
@@ -43,6 +45,14 @@ fn shard_series(manifest: &FolderManifest, restore: &Restore) -> BTreeMap<String
     all
 }
 
+/// A rank gets only its own outputs, and those of the ranks that the run no longer has.
+fn is_for(entry: &Entry, restore: &Restore, rank: u32) -> bool {
+    if !entry.path.starts_with(SAVED_OUTPUTS) {
+        return rank == 0 || !restore.is_shared;
+    }
+    rank_of(&entry.path).is_none_or(|owner| owner % restore.ranks.max(1) == rank)
+}
+
 /// What `rank` gets. Only the shards that it alone gets keep their writer, and what it did not write is marked as
 /// inherited. Files without a single writer count as rank 0's.
 pub(super) fn select(manifest: &FolderManifest, restore: &Restore, rank: u32) -> io::Result<Descriptor> {
@@ -50,7 +60,7 @@ pub(super) fn select(manifest: &FolderManifest, restore: &Restore, rank: u32) ->
     let mut selected = Descriptor::default();
     selected.manifest.reserve(manifest.as_bytes().len());
 
-    for mut entry in manifest.entries() {
+    for mut entry in manifest.entries().filter(|entry| is_for(entry, restore, rank)) {
         entry.is_inherited = entry.writer.map_or(entry.is_inherited || rank > 0, |writer| writer != rank);
         entry.writer = entry.writer.filter(|_| !shards.is_empty() && shards.contains_key(&series(&entry)));
         let is_foreign = entry.writer.is_some_and(|writer| writer != rank);

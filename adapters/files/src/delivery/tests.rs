@@ -129,7 +129,7 @@ impl Server {
     }
 
     fn restore(self, store: &Store, rank: u32, ranks: u32) -> Self {
-        let checkpoint = Restore { digest: ContentDigest([0; 32]), ranks, own_shards: true };
+        let checkpoint = Restore { digest: ContentDigest([0; 32]), ranks, own_shards: true, is_shared: false };
         restore::stage(&self.path("staging"), rank, &checkpoint, store).unwrap();
         restore::adopt(&self.path("staging"), &self.path("work"), "ck", self.folder.path(), None).unwrap();
         self

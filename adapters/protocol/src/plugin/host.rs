@@ -39,8 +39,17 @@ impl proto::host_server::Host for Service {
 
     async fn get_rank_checkpoint(&self, request: Request<proto::RunKey>) -> Answer<proto::RankCheckpoint> {
         let (adapter, key) = (self.adapter()?, key(Some(request.into_inner()))?);
-        let RankCheckpoint { sequence, saves, is_behind, has_ended, .. } =
-            adapter.rank_checkpoint(key).await.map_err(|error| status_of(&error))?;
-        Ok(Response::new(proto::RankCheckpoint { sequence, saves, is_behind, has_ended }))
+        let RankCheckpoint {
+            sequence, saves, is_behind, has_ended, extra_parts, saved_at_ms, outputs_until_ms, ..
+        } = adapter.rank_checkpoint(key).await.map_err(|error| status_of(&error))?;
+        Ok(Response::new(proto::RankCheckpoint {
+            sequence,
+            saves,
+            is_behind,
+            has_ended,
+            extra_parts,
+            saved_at_ms,
+            outputs_until_ms,
+        }))
     }
 }

@@ -5,9 +5,10 @@ use crate::{PIECE_BYTES_MAX, proto};
 use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::job::{CHECKPOINT_PATHS_VARIABLE, CheckpointFound, RunOptions};
 use adapter_contract::sync::lock;
-use adapter_files::checkpoint::{self, Attempt, Checkpoints, Ending, Monitor, Selection};
+use adapter_files::checkpoint::{self, Attempt, Checkpoints, Ending, Monitor, Outputs, OutputsOfRun, Selection};
 use adapter_files::ranks::Rank;
 use adapter_files::store::Hasher;
+use cpi::reason::Reason;
 use nix::sys::signal::Signal;
 use proto::runner_says::Says as ToGateway;
 use std::fs::File;
@@ -26,6 +27,23 @@ fn selection(order: &proto::Order, options: &RunOptions) -> io::Result<Option<Se
 /// Puts a checkpoint of several paths in its places. Call this after the downloads. Blocking.
 pub(super) fn prepare_paths(folder: &Path, order: &proto::Order, options: &RunOptions) -> io::Result<()> {
     selection(order, options)?.map_or(Ok(()), |selection| selection.prepare(&folder.join("work"), folder))
+}
+
+/// Restores the checkpoint's outputs, and follows them from now on. Also returns lines for the log. Blocking.
+pub(super) fn begin_outputs(
+    folder: &Path,
+    order: &proto::Order,
+    options: &RunOptions,
+    rank: u32,
+) -> Result<(Option<Outputs>, Vec<String>), Reason> {
+    let work = folder.join("work");
+    let declared = order.outputs.iter().map(|output| output.path.clone()).collect();
+    let env = |name: &str| order.env.get(name).cloned();
+
+    let (outputs, notes) =
+        Outputs::begin(OutputsOfRun { work: &work, inside: &work, declared, options, env: &env, rank })?;
+    outputs.iter().for_each(Outputs::notice_in_background);
+    Ok((outputs, notes))
 }
 
 /// The checkpoint state of the command.
@@ -58,8 +76,10 @@ impl Saver {
         order: &proto::Order,
         options: &RunOptions,
         rank: Option<Rank>,
+        outputs: Option<Outputs>,
     ) -> Option<Self> {
         let checkpoints = Checkpoints::new(root, options.checkpoint.as_ref()?, folder, order.output_bytes_max)
+            .with_outputs(outputs)
             .selecting(selection(order, options).unwrap_or_default())
             .in_chunks(order.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE));
         let (checkpoints, is_rank) = (checkpoints.of_rank(rank), rank.is_some());

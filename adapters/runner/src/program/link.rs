@@ -249,7 +249,9 @@ impl Session<'_> {
         progress.mark_changed();
         loop {
             job.changed.mark_unchanged();
-            self.send_logs(job).await?;
+            if self.send_logs(job).await? {
+                job.changed.mark_changed();
+            }
             let ended = job.end();
             let current_phase = job.phase.borrow().clone();
             if current_phase != reported_phase {
@@ -327,7 +329,7 @@ impl Session<'_> {
                 Fetched::NotWanted(why) => return Ok(Err(why)),
             }
             if self.setting.shared.get().is_some_and(|shared| shared.leaves_checkpoint_to_first(&options)) {
-                options.archives.retain(|archive| archive.input != adapter_files::checkpoint::RESTORED_INPUT);
+                adapter_files::checkpoint::restore_only_outputs(&mut options);
             }
             let transfer = Transfer::prepare(self.setting, &order, &options);
             *preparation = Some(Preparation { order, options, transfer: Some(transfer), began: Instant::now() });
@@ -393,13 +395,26 @@ impl Session<'_> {
         self.send(message).await
     }
 
-    async fn send_logs(&mut self, job: &Job) -> Result<(), String> {
-        let Some(logs) = &job.logs else { return Ok(()) };
+    /// Sends a turn's worth of the logs, so that a backlog of gigabytes delays neither a checkpoint nor a cancellation.
+    /// Returns whether there may be more.
+    async fn send_logs(&mut self, job: &Job) -> Result<bool, String> {
+        const PIECES_PER_TURN: usize = 4;
+
+        let Some(logs) = &job.logs else { return Ok(false) };
         let lengths = logs.lengths();
+        let mut is_behind = false;
+
         // The index goes first, so that the gateway never has bytes without their mark.
         for part in Part::ALL.into_iter().rev() {
             let number = part.number();
+            let mut pieces = 0;
             while self.sent[number] < lengths[number] {
+                if pieces == PIECES_PER_TURN {
+                    is_behind = true;
+                    break;
+                }
+                pieces += 1;
+
                 let from = self.sent[number];
                 let count = (lengths[number] - from).min(PIECE_BYTES_MAX as u64) as usize;
                 let read = logs.read(part, from, count).map_err(|error| format!("failed to read a log: {error}"));
@@ -410,8 +425,11 @@ impl Session<'_> {
                 self.sent[number] = offset + bytes.len() as u64;
                 self.send(ToGateway::Log(proto::LogPiece { stream: number as u32 + 1, offset, bytes })).await?;
             }
+            if is_behind && part == Part::Index {
+                break;
+            }
         }
-        Ok(())
+        Ok(is_behind)
     }
 
     async fn send_output(&self, path: &Path, found: &proto::OutputFound, kept: u64) -> Result<(), String> {

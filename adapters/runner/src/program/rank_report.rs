@@ -13,8 +13,8 @@ const REPORT_WITHIN: Duration = Duration::from_secs(30);
 /// The reports of one connection.
 #[derive(Default)]
 pub(super) struct RankReports {
-    /// The number of saves in each checkpoint that the gateway has or may get.
-    saves: BTreeMap<u64, u64>,
+    /// The last state with each checkpoint that the gateway has or may get.
+    states: BTreeMap<u64, RankCheckpoint>,
     sent: Option<RankCheckpoint>,
     is_unsupported: bool,
 }
@@ -22,11 +22,18 @@ pub(super) struct RankReports {
 impl RankReports {
     /// Reports `state` as far as the gateway has it, if that has changed. `kept` is the last confirmed checkpoint.
     pub async fn update(&mut self, setting: &Setting, mut state: RankCheckpoint, kept: u64) -> Result<(), String> {
-        self.saves.insert(state.sequence, state.saves);
-        self.saves.retain(|sequence, _| *sequence >= kept);
+        self.states.insert(state.sequence, state);
+        self.states.retain(|sequence, _| *sequence >= kept);
         if state.sequence > kept {
-            (state.sequence, state.saves) = (kept, self.saves.get(&kept).copied().unwrap_or(0));
-            (state.is_behind, state.has_ended) = (true, false);
+            let earlier = self.states.get(&kept).copied().unwrap_or_default();
+            let has_only_outputs = state.sequence - kept == state.extra_parts.saturating_sub(earlier.extra_parts);
+            state = RankCheckpoint {
+                sequence: kept,
+                is_behind: state.is_behind || !has_only_outputs,
+                has_ended: false,
+                outputs_until_ms: state.outputs_until_ms.map(|_| 0),
+                ..earlier
+            };
         }
         if self.is_unsupported || self.sent == Some(state) {
             return Ok(());
@@ -37,6 +44,10 @@ impl RankReports {
         let wire = report.checkpoint.get_or_insert_default();
         (wire.sequence, wire.saves, wire.is_behind, wire.has_ended) =
             (state.sequence, state.saves, state.is_behind, state.has_ended);
+        wire.extra_parts = state.extra_parts;
+        wire.saved_at_ms = state.saved_at_ms;
+        wire.outputs_until_ms = state.outputs_until_ms;
+
         let mut request = Request::new(report);
         let bearer = format!("Bearer {}", setting.token).parse();
         request.metadata_mut().insert("authorization", bearer.map_err(|_| "the token is not a valid header value")?);

@@ -38,7 +38,8 @@ pub(super) async fn stage(
         Reason::new(code, format!("failed to stage the checkpoint: {}", error.reason.detail))
     };
 
-    let restore = Restore { digest, ranks: spec.ranks.max(1), own_shards: spec.job.own_shards };
+    let is_shared = shares_checkpoint(spec.job.shared_folder.as_ref(), &crate::stage::options(spec));
+    let restore = Restore { digest, ranks: spec.ranks.max(1), own_shards: spec.job.own_shards, is_shared };
     let in_chunks = moves_chunks(adapter, key).await;
     let prepared = blocking(move || match prepare(&here, key, restore, in_chunks) {
         Ok(prepared) => Ok(Ok(prepared)),
@@ -47,10 +48,7 @@ pub(super) async fn stage(
     let (input, restore) = prepared.await.map_err(|error| failed(ReasonCode::StagingFull, error))??;
     let Some(restore) = restore else { return Ok(input) };
 
-    // Rank 0 alone restores a checkpoint that is in a shared folder.
-    let is_shared = shares_checkpoint(spec.job.shared_folder.as_ref(), &crate::stage::options(spec));
-    let ranks = if is_shared { 1 } else { restore.ranks };
-    let transfers: Vec<Transfer> = (0..ranks).map(|rank| Transfer::Restore(rank, restore)).collect();
+    let transfers: Vec<Transfer> = (0..restore.ranks).map(|rank| Transfer::Restore(rank, restore)).collect();
     let mut outage = Outage::default();
     let mut began = Instant::now();
     while let Err(error) = transfer_all(store, adapter, key, transfers.clone()).await {

@@ -76,7 +76,7 @@ fn start(store: Option<&Store>, variable: &str) -> Server {
     fs::write(work.join("a/old"), "input").unwrap();
     fs::write(work.join("code"), "input").unwrap();
     if let Some(store) = store {
-        let checkpoint = Restore { digest: ContentDigest([0; 32]), ranks: 1, own_shards: false };
+        let checkpoint = Restore { digest: ContentDigest([0; 32]), ranks: 1, own_shards: false, is_shared: false };
         restore::stage(&server.path("staging"), 0, &checkpoint, store).unwrap();
         restore::adopt(&server.path("staging"), &work, RESTORED_ASIDE, &spools, None).unwrap();
     }

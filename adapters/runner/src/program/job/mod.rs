@@ -12,7 +12,7 @@ pub(super) mod usage;
 mod watcher;
 
 use super::Setting;
-use super::checkpoints::Saver;
+use super::checkpoints::{Saver, begin_outputs};
 use super::phase::Phase;
 use super::platform::Notice;
 use super::spool::Spool;
@@ -82,7 +82,14 @@ impl Job {
             _ => folder.join("work"),
         };
         let _ = std::fs::create_dir(&root);
-        let saver = Saver::new(folder, &root, order, &options, rank);
+        let (outputs, notes) = match begin_outputs(folder, order, &options, setting.rank.unwrap_or(0)) {
+            Ok(begun) => begun,
+            Err(reason) => {
+                channels.finish(Ended::without_command(reason));
+                return job;
+            }
+        };
+        let saver = Saver::new(folder, &root, order, &options, rank, outputs);
 
         let streamed = match StreamedOutput::start(setting, order) {
             Ok(streamed) => streamed,
@@ -97,6 +104,7 @@ impl Job {
                 setting.has_started.set(true);
                 let chips = order.env.get(adapter_builtin::command::variables::CHIPS);
                 setting.has_chips.set(chips.is_some_and(|chips| chips != "0"));
+                notes.iter().for_each(|note| launched.logs.note(note));
                 job.logs = Some(launched.logs.clone());
                 let lease = lease.unwrap_or(Duration::from_millis(order.lease_ttl_ms));
                 job.lease.set(lease);

@@ -6,6 +6,7 @@ use crate::Context;
 use crate::client::Extra;
 use crate::exit::CliError;
 use crate::output::{Column, Format, Kind, Output, age, bytes, column};
+use adapter_files::folder::SAVED_OUTPUTS;
 use cpi::reason::ReasonCode;
 use node_api::tasks::checkpoint::{CheckpointTierView, TaskCheckpointList, TaskCheckpointView};
 use node_api::tasks::{ArtifactView, TaskView};
@@ -121,6 +122,11 @@ pub(super) async fn run(context: &Context, arguments: CheckpointArgs) -> Result<
             Ok(found)
         })
         .await?;
+    if let Some(target) = target.as_ref().filter(|target| !is_stdout(target)) {
+        // The outputs that were saved with it, if any, are no part of the program's folder.
+        let _ = std::fs::remove_dir_all(target.join(SAVED_OUTPUTS));
+    }
+
     let time = |checkpoint: &TaskCheckpointView| checkpoint.saved_at.parse::<jiff::Timestamp>().ok();
     if let Some(known) = known.filter(|known| at.is_none() && time(known) > time(&found)) {
         let (sequence, region) = (known.sequence, &known.region);

@@ -106,11 +106,6 @@ pub(super) async fn run(context: &Context, arguments: RetryArgs) -> Result<Exit,
         );
         output.say(format!("task {id} runs again as {}, from {start}", task.id));
         announce_cost(&client, output, &task.id).await;
-        if task.checkpoint.is_some() {
-            output.say(format!(
-                "only the checkpoint carries over; earlier outputs stay in `causeway task artifacts {id}`"
-            ));
-        }
     } else if wait && !logs && folder.is_none() {
         let task = super::wait_for_end(&TaskClient::open(context, &id)?, context.limit(), false).await?;
         super::overview::print_plain(&output.refreshed(), &task)?;

@@ -273,7 +273,7 @@ fn a_rank_decrypts_what_it_restores_and_the_node_learns_of_damage() {
     let chunks = kept.share_with_run(run(1), &digest).unwrap().unwrap().chunks();
     assert!(kept.run_store(run(1)).get_object(&chunks[1]).is_some());
 
-    let checkpoint = Restore { digest, ranks: 1, own_shards: false };
+    let checkpoint = Restore { digest, ranks: 1, own_shards: false, is_shared: false };
     let stage = |name: &str| restore::stage(&dir.path().join(name), 0, &checkpoint, &*kept.link_for(run(1)));
     stage("first").unwrap();
     assert!(std::fs::read(dir.path().join("first/files/state/weights")).unwrap() == noise(1, LARGE + 1));

@@ -159,7 +159,7 @@ class CausewayExecutor(submitit.Executor):
             document["array"] = {"indices": f"0-{len(calls) - 1}", "concurrency": parameters.get("concurrency")}
 
         if any(map(is_checkpointable, calls)):
-            document["checkpoint"] = _with_state(document.get("checkpoint"))
+            document["checkpoint"] = _with_state(document.get("checkpoint"), "shared_folder" in document)
             document["retry"] = {"max_attempts": self.max_num_timeout + 1, "on_exit": [REQUEUE_EXIT_CODE]}
         return document
 
@@ -195,14 +195,18 @@ def _resources(parameters: Json) -> Json:
     return resources
 
 
-def _with_state(checkpoint: Any) -> Any:
-    """Adds the place of the requeued call to the user's `checkpoint`, in any of its forms."""
+def _with_state(checkpoint: Any, has_shared_folder: bool) -> Any:
+    """The whole working folder, as on a cluster. If the user's `checkpoint` names paths: those, and the requeued call."""
     fields = dict(checkpoint) if isinstance(checkpoint, dict) else {"paths": checkpoint}
     paths = [os.fspath(path) for path in _listed(fields.pop("path", None)) + _listed(fields.pop("paths", None))]
 
     if "." in paths:
         return checkpoint
-    return fields | ({"paths": [*paths, STATE]} if paths else {"path": STATE})
+    if paths:
+        return fields | {"paths": [*paths, STATE]}
+
+    # A checkpoint cannot enclose a shared folder.
+    return fields | {"path": STATE if has_shared_folder else "."}
 
 
 def _import_paths(workdir: str | os.PathLike[str]) -> list[str]:

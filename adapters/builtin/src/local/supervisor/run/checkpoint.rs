@@ -4,7 +4,9 @@ use super::{Step, Supervision};
 use crate::local::supervisor::{sys, view};
 use crate::local::{clock, folder};
 use adapter_contract::job::CHECKPOINT_PATHS_VARIABLE;
-use adapter_files::checkpoint::{Attempt, Checkpoints, Ending, Monitor, Selection, restored_folder};
+use adapter_files::checkpoint::{
+    Attempt, Checkpoints, Ending, Monitor, Outputs, OutputsOfRun, Selection, restored_folder,
+};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitStatus, waitpid};
@@ -23,6 +25,7 @@ const CAPTURED_POLL_MS: u64 = 20;
 /// The checkpoint state of a run.
 pub(super) struct Saver {
     monitor: Monitor,
+    outputs: Option<Outputs>,
     /// The process of the current attempt, and the pipe to which it writes an error or the busy file.
     packer: Option<(Pid, PipeReader)>,
     /// The warning that the run's progress shows.
@@ -49,18 +52,37 @@ impl Supervision<'_> {
         }
     }
 
-    /// Call this just before the command starts.
-    pub(super) fn begin_checkpoints(&mut self) {
-        let Some(checkpoint) = &self.record.options.checkpoint else { return };
+    /// Restores the checkpoint's outputs. Call this just before the command starts.
+    pub(super) fn begin_checkpoints(&mut self) -> Result<(), Reason> {
+        let Some(checkpoint) = &self.record.options.checkpoint else { return Ok(()) };
         let work = self.folder.path(folder::WORK);
         let inside = if self.launch.sandbox.has_namespaces() { Path::new(view::WORK) } else { &work };
+
+        let request = &self.record.request;
+        let (outputs, notes) = Outputs::begin(OutputsOfRun {
+            work: &work,
+            inside,
+            declared: request.outputs.iter().map(|output| output.path.clone()).collect(),
+            options: &self.record.options,
+            env: &|name| request.env.get(name).cloned(),
+            rank: self.record.rank().unwrap_or(0),
+        })?;
+        notes.iter().for_each(|note| self.logs.note(note));
+
         let checkpoints = Checkpoints::new(&work, checkpoint, &self.folder.0, self.scratch.bytes_max())
             .mounted_at(inside)
+            .with_outputs(outputs.clone())
             .selecting(self.checkpoint_selection().unwrap_or_default())
             .in_chunks(self.record.moves_chunks())
             .of_rank(self.rank);
         let monitor = Monitor::new(checkpoints, restored_folder(&self.record.options).is_some(), clock::boot_ms());
-        self.saver = Some(Saver { monitor, packer: None, warning: None, resume_check_ms: 0 });
+        self.saver = Some(Saver { monitor, outputs, packer: None, warning: None, resume_check_ms: 0 });
+        Ok(())
+    }
+
+    /// The outputs that are saved with the checkpoints, while the command may change them.
+    pub(super) fn followed_outputs(&self) -> Option<&Outputs> {
+        self.saver.as_ref()?.outputs.as_ref().filter(|_| self.step == Step::Command && self.child.is_some())
     }
 
     pub(super) fn packer(&self) -> Option<Pid> {

@@ -5,6 +5,7 @@ use crate::command::termination::{self, Termination};
 use crate::local::clock;
 use crate::local::folder::{Control, NoticeState};
 use crate::local::pids::RunPids;
+use adapter_files::checkpoint::Outputs;
 use adapter_files::limits::FROZEN_MS_MAX;
 use adapter_files::limits::Limit;
 use cpi::reason::{Reason, ReasonCode};
@@ -33,15 +34,22 @@ impl Supervision<'_> {
 
     /// Waits for the next event, at most until `until_ms`, and handles it.
     pub(super) fn turn(&mut self, until_ms: Option<u64>) -> io::Result<()> {
-        self.arm(until_ms)?;
+        let outputs = self.followed_outputs().cloned();
+        let rest = outputs.as_ref().map(Outputs::rest).filter(|rest| !rest.is_zero());
+        let rested_ms = rest.map(|rest| clock::boot_ms() + rest.as_millis() as u64 + 1);
+        let outputs = outputs.filter(|_| rest.is_none());
+        self.arm(until_ms.into_iter().chain(rested_ms).min())?;
+
         let own = [self.signals.as_fd(), self.control.as_fd(), self.timer.as_fd()];
         let sources = own.into_iter().chain(self.logs.sources()).chain(self.reports.iter().map(AsFd::as_fd));
+        let sources = sources.chain(outputs.iter().filter_map(Outputs::descriptor).map(AsFd::as_fd));
         let mut fds: Vec<_> = sources.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         match poll(&mut fds, PollTimeout::NONE) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => return Err(error.into()),
         }
         drop(fds);
+        outputs.iter().for_each(Outputs::notice);
         while let Ok(Some(_)) = self.signals.read_signal() {}
         let _ = self.timer.wait();
         if self.logs.pump() {

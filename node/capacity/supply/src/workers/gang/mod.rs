@@ -19,7 +19,7 @@ use adapter_contract::gang::{OWN_ADDRESS_VARIABLE, specialize};
 use adapter_contract::job::RunOptions;
 use adapter_contract::sync::lock;
 use adapter_contract::{CHOSEN_ADDRESS_VARIABLE, SHARED_FOLDER_VARIABLE, shares_checkpoint};
-use adapter_files::checkpoint::RESTORED_INPUT;
+use adapter_files::checkpoint::restore_only_outputs;
 use adapter_host::WORKER_POOL;
 use consensus_gang::{Coordinator, Journal, Verdict};
 use cpi::reason::ReasonCode;
@@ -153,8 +153,7 @@ impl Workers {
             request.ranks = 1;
             adapter_contract::gang::specialize_uploads(&request, &mut options, rank);
             if rank > 0 && is_shared {
-                request.inputs.retain(|input| input.path != RESTORED_INPUT);
-                options.archives.retain(|archive| archive.input != RESTORED_INPUT);
+                restore_only_outputs(&mut options);
             }
             worker.adapter.submit_job(request, options)
         });
