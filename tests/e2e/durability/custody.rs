@@ -260,6 +260,30 @@ async fn a_waiting_task_runs_from_the_copy_of_its_input_when_its_origin_is_lost(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_inputs_reach_one_custodian_and_a_run_starts_from_them_without_the_origin() {
+    let mut ring = Ring::start(RingOptions { nodes: 3, ..options() }).await.expect("starts");
+    let provider = ring.nodes[2].data_dir.clone();
+    let pool = |verb| assert!(causeway(&provider, &["pool", verb, "main"]).expect("runs").status.success());
+    pool("cordon");
+
+    let origin = ring.client(0).expect("runs");
+    let mut document = shell_task("large", "wc -c < in > out", &["r2"]);
+    document["inputs"] = json!([input(&origin, "in", &vec![7; 65 << 20]).await.expect("is taken")]);
+    document["resources"]["storage"] = json!("200 MiB");
+    let task = submit(&origin, &document, "large").await.expect("is accepted");
+    let id = task["id"].as_str().expect("it has an id");
+    ring.wait_for(0, &format!("/v1/tasks/{id}"), has("/inputs_kept", "copied")).await;
+
+    ring.nodes[0].kill().expect("dies");
+    pool("uncordon");
+    let keeper = ring.client(1).expect("runs");
+    let done = ended(&keeper, id, WAIT_TIMEOUT).await.expect("ends");
+    assert_eq!(done["state"], "succeeded", "{done}\n{:?}", history(&keeper, id).await);
+    ring.wait_until("the output reaches this node", || async { output(&keeper, &done, "out").await.is_ok() }).await;
+    assert_eq!(output(&keeper, &done, "out").await.expect("is here"), b"68157440\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_origin_receives_the_outcome_and_the_result() {
     let mut ring = Ring::start(replacing_options()).await.expect("starts");
     let (id, custodians) = kept_task(&ring).await;

@@ -55,7 +55,7 @@ async fn await_cache(ring: &Ring, at: usize, expected: &[&str]) {
 async fn a_version_is_pinned_travels_once_and_is_not_evicted_while_it_is_read() {
     let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
     folder(&ring, "words", "one");
-    assert_eq!(ok(&ring, "data put words words -o name"), "words@1\n");
+    assert_eq!(ok(&ring, "data put words words --copies 1 -o name"), "words@1\n");
     assert_eq!(ok(&ring, "data put words words -o name"), "words@1\n");
     let first = run(&ring, &reader("first", "words", READ, &["r1"])).await;
     assert!(first.starts_with("one "), "{first}");
@@ -97,6 +97,32 @@ async fn a_version_is_pinned_travels_once_and_is_not_evicted_while_it_is_read() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upload_gets_a_second_copy_where_that_is_allowed() {
+    let settings = "[negotiation]\ncustodian_regions = [\"r2\"]\ndurability = \"local\"\n\
+        classifications = { internal = [\"r0\", \"r1\"] }";
+    let each = vec![settings.to_owned(), String::new(), String::new()];
+    let ring = Ring::start(RingOptions { each, ..RingOptions::default() }).await.unwrap();
+    folder(&ring, "words", "one");
+    folder(&ring, "notes", "two");
+
+    let shown = String::from_utf8(cli(&ring, "data put words words").output().unwrap().stderr).unwrap();
+    assert!(shown.contains("second copy: no charge, in r2"), "{shown}");
+    ring.wait_for(0, "/v1/datasets/words", has("/stored_in", json!(["r0", "r2"]))).await;
+
+    // Only r1 is cleared for it, and only r2 is trusted with copies.
+    let shown = cli(&ring, "data put notes notes --classification internal").output().unwrap();
+    assert!(shown.status.success() && String::from_utf8_lossy(&shown.stderr).contains("notes@1 has one copy: its"));
+    assert_eq!(show(&ring, "notes")["one_copy"]["cause"], "no_region");
+
+    ok(&ring, "data delete words --from r2 -y");
+    assert_eq!(show(&ring, "words")["copies"], 1);
+    refused(&ring, "data protect words@1", "needs confirmation");
+    ok(&ring, "data protect words@1 --yes");
+    ring.wait_for(0, "/v1/datasets/words", has("/stored_in", json!(["r0", "r2"]))).await;
+    await_cache(&ring, 1, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn datasets_stay_where_they_may_be() {
     let each = vec!["[negotiation]\nclassifications = { internal = [\"r0\", \"r1\"] }".to_owned()];
     let ring = Ring::start(RingOptions { each, ..RingOptions::default() }).await.unwrap();
@@ -114,7 +140,7 @@ async fn an_output_stays_where_it_was_written_with_the_restrictions_of_its_input
     let client = ring.client(0).unwrap();
     folder(ring, "raw", "raw");
     refused(ring, "data put raw raw --residency CN-LN", "cannot be in r0");
-    ok(ring, "data put raw raw --classification internal");
+    ok(ring, "data put raw raw --classification internal --copies 1");
     refused(ring, "data copy raw --to r2", "is classified as internal");
     let plan = client.post("/v1/plans", reader("outside", "raw", "true", &["r2"])).await;
     assert!(plan.is_err() || plan.as_ref().is_ok_and(|plan| plan["feasible"] == false), "{plan:?}");
@@ -167,12 +193,12 @@ async fn projects_are_apart_and_a_folder_of_the_site_never_leaves(ring: &Ring) {
     refusal(ada("data show site --project vision"));
 
     ok(ring, "quota set --project vision --stored 4MiB");
-    assert!(ada("data put own site --project vision").output().unwrap().status.success());
+    assert!(ada("data put own site --copies 1 --project vision").output().unwrap().status.success());
     folder(ring, "other", "more");
     assert!(refusal(ada("data put other other --project vision")).contains("quota"));
     assert!(admin.call(reqwest::Method::DELETE, "/v1/projects/vision", Extra::default()).await.is_err());
     assert!(ada("data delete own -y --project vision").output().unwrap().status.success());
-    assert!(ada("data put other other --project vision").output().unwrap().status.success());
+    assert!(ada("data put other other --copies 1 --project vision").output().unwrap().status.success());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -104,7 +104,7 @@ async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_attracts_tasks(
     std::fs::create_dir(&source).unwrap();
     std::fs::write(source.join("large"), &content).unwrap();
     std::fs::write(source.join("small"), "one").unwrap();
-    cli(&ring, &["data", "put", "set", "set"]);
+    cli(&ring, &["data", "put", "set", "set", "--copies", "1"]);
     cli(&ring, &["data", "copy", "set", "--to", "r1"]);
     let reader = |regions: &[&str]| {
         let mut task = shell_task("reader", "test -s in/large && cp in/small out", regions);

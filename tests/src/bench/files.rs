@@ -86,7 +86,7 @@ pub async fn dataset(count: u64, kib: u64, distinct: u64) -> anyhow::Result<Valu
         }
     }
     let began = Instant::now();
-    let done = command(&ring.nodes[0].data_dir, &["data", "put", "input"])?.arg(&source).output()?;
+    let done = command(&ring.nodes[0].data_dir, &["data", "put", "input", "--copies", "1"])?.arg(&source).output()?;
     ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     let put_s = began.elapsed().as_secs_f64();
     std::fs::remove_dir_all(source)?;

@@ -1,5 +1,6 @@
 //! Request and response types of `/v1/datasets` and `/v1/dataset-cache`. Build them from `default()`.
 
+use crate::spending::CostEstimate;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -41,6 +42,12 @@ pub struct DatasetView {
     /// `stored`; `one_copy` if a second copy is lost or not made yet; or `lost` if no region has a whole one.
     #[serde(default)]
     pub state: String,
+    /// Why its state is `one_copy`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub one_copy: Option<OneCopyView>,
+    /// The most that each automatic copy may cost. Empty: only free ones are made. Absent: any price.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub up_to: Option<Vec<CostEstimate>>,
     /// The regions whose copy was found damaged or gone, such as `dalian`. They charge nothing for it.
     #[serde(default)]
     pub lost_in: Vec<String>,
@@ -66,6 +73,59 @@ pub struct DatasetView {
     pub created_by: String,
 }
 
+/// Why a version has no second copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OneCopyView {
+    pub cause: OneCopyCause,
+    /// The cause in words.
+    pub detail: String,
+}
+
+/// What a second copy waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OneCopyCause {
+    /// It is being made.
+    Copying,
+    /// There is no other region that may store it.
+    NoRegion,
+    /// Those that may do not respond, or name no price.
+    Unreachable,
+    /// They have refused it, for example for lack of space.
+    Refused,
+    /// A hard budget or a prepaid balance does not cover it.
+    Budget,
+    /// Its owner has not confirmed its price.
+    Unconfirmed,
+}
+
+/// What the automatic copies of a version cost. Chunks that a region stores for another version of the project are not
+/// charged again, so the rent can be lower.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CopyQuote {
+    /// The number of regions that are to store it.
+    pub copies: u8,
+    /// The regions that the quote covers, in the order in which they are asked.
+    pub regions: Vec<String>,
+    /// The most that each further copy costs in any of them. It is paid in one currency. Empty if it is free.
+    pub costs: Vec<CostEstimate>,
+    /// What it costs in the first of them.
+    pub expected: Vec<CostEstimate>,
+    /// False if none of the regions that may store it names a price now.
+    pub priced: bool,
+    /// Why no copy would be made now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub one_copy: Option<OneCopyView>,
+}
+
+/// Accepts the quote for the automatic copies of a version.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CopyConfirmation {
+    /// The quote's `costs`.
+    pub up_to: Vec<CostEstimate>,
+}
+
 /// The price of a stored copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DatasetChargeView {
@@ -75,6 +135,9 @@ pub struct DatasetChargeView {
     pub price_hour_micro: u64,
     /// The price's currency, such as `CNY`.
     pub currency: String,
+    /// The bytes that it pays for: those that it does not share with an earlier copy of the project in that region.
+    #[serde(default)]
+    pub size_bytes: u64,
 }
 
 /// A copy of a dataset that is not complete.
@@ -104,9 +167,13 @@ pub struct NewDataset {
     /// Outputs of an ended task of the project, as `task:TASK/OUTPUT` or `task:TASK`. They keep the task's restrictions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// The number of regions that are to store it, 1 to 3. Default: as the task, or else as the latest version, or 1.
+    /// The number of regions that are to store it, 1 to 3. Default: as the task, or else as the latest version, or 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,
+    /// The `costs` of the quote that was shown. No automatic copy costs more. Default: the quote of this moment, or no
+    /// limit if `copies` is stated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub up_to: Option<Vec<CostEstimate>>,
     /// The number of files, for display.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files: Option<u64>,

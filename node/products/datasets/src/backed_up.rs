@@ -1,10 +1,11 @@
-//! Lists the datasets in a node's records without starting the service, for `causeway restore --drill`.
+//! Lists the datasets in a node's records without starting the service, for backups and their drill.
 
-use crate::rows::{COPIES, StoredCopy, VERSIONS};
+use crate::rows::{COPIES, DROPS, StoredCopy, VERSIONS};
 use crate::transfer::manifest_of;
 use consensus_store::Records;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_artifacts::ArtifactStore;
+use std::collections::BTreeSet;
 
 /// A version in this region's catalogue, or its copy of another region's.
 pub struct BackedUpDataset {
@@ -16,7 +17,7 @@ pub struct BackedUpDataset {
     pub pin: Option<TaskId>,
     /// The artifacts of that copy. Only the manifest, if it cannot be read.
     pub artifacts: Vec<ContentDigest>,
-    /// The other regions that store it. For another region's dataset, its home.
+    /// The other regions that store it. For another region's dataset, its home, if that knows of another copy.
     pub other_regions: Vec<MemberId>,
 }
 
@@ -45,11 +46,28 @@ pub fn backed_up_datasets(records: &Records, store: &ArtifactStore, me: MemberId
                 pin: Some(copy.pin),
                 artifacts: artifacts_of(store, &copy),
                 name: copy.label,
-                other_regions: vec![home],
+                other_regions: Vec::from_iter(copy.has_other_copy.then_some(home)),
             });
         }
     }
     datasets
+}
+
+/// The pins of this home's copies that a backup can leave out, because a connected region has confirmed that it stores
+/// the version too. A copy for another home is never among them: that home may be relying on it. Blocking.
+pub fn pins_of_copied_versions(
+    records: &Records,
+    me: MemberId,
+    is_connected: &dyn Fn(MemberId) -> bool,
+) -> BTreeSet<TaskId> {
+    let mut pins = BTreeSet::new();
+    for (_, version) in VERSIONS.rows(records).flatten() {
+        let is_staying = |member: MemberId| matches!(DROPS.contains(records, &(member, version.id)), Ok(false));
+        if version.stored_in.iter().any(|member| *member != me && is_connected(*member) && is_staying(*member)) {
+            pins.extend(COPIES.get(records, &(me, version.id)).ok().flatten().map(|copy| copy.pin));
+        }
+    }
+    pins
 }
 
 fn artifacts_of(store: &ArtifactStore, copy: &StoredCopy) -> Vec<ContentDigest> {

@@ -1,5 +1,6 @@
 //! The datasets of this region's projects: their versions, who may read them, and where they are stored.
 
+use crate::destinations::Automatic;
 use crate::egress::Cover;
 use crate::holdings::put_removal;
 use crate::protocol::{Access, CACHED, CopyStatus, GRANT, Grant, Open, Opened, ticket};
@@ -20,7 +21,7 @@ use node_api::access::Owner;
 use node_api::datasets::{DatasetChargeView, DatasetCopyView, DatasetView};
 use node_api::places::Restrictions;
 use node_api::problem::{ApiError, Code};
-use node_api::time::rfc3339;
+use node_api::time::{now_ms, rfc3339};
 use node_storage::restore::take_skipped;
 use node_tasks::service::datasets::{DatasetCatalogue, ResultFolder, StoredVersion};
 use std::collections::BTreeSet;
@@ -101,7 +102,7 @@ impl Datasets {
         Err(refused(format!("{name} {}, so it cannot be in {}", version.restrictions(), self.region(member))))
     }
 
-    /// Adds a version whose content is in the store. If it equals the latest, returns that and false.
+    /// Adds a version whose content is in the store. If it equals the latest, returns that with its own settings, and false.
     pub(crate) async fn add(
         &self,
         project: &str,
@@ -119,7 +120,7 @@ impl Datasets {
             return Err(conflict(detail).hint("Remove some with `causeway data delete`."));
         }
         let known = same.map(|(key, latest)| {
-            new = Version { copies: new.copies, ..latest };
+            new = latest;
             key
         });
         if let Some(content) = new.content {
@@ -184,6 +185,7 @@ impl Datasets {
         for (key, version) in &versions {
             VERSIONS.delete(&mut batch, key);
             ORDERS.delete_within(&mut batch, &version.id);
+            lock(&self.obstacles).remove(&version.id);
             if let Some(content) = &version.content {
                 for member in version.regions().into_iter().chain([self.me]) {
                     DROPS.put(&mut batch, &(member, version.id), content);
@@ -204,13 +206,13 @@ impl Datasets {
         self.place_order(entry, member, None, None).await
     }
 
-    /// `automatic_ms` is the present if the repair loop orders it. With neither that nor a `user`, the copy saves the data
-    /// from a region that leaves, and no hard limit refuses it.
+    /// An order that is neither `automatic` nor a `user`'s saves the data from a region that leaves, and no hard limit
+    /// refuses it.
     pub(crate) async fn place_order(
         &self,
         entry: &Entry,
         member: MemberId,
-        automatic_ms: Option<u64>,
+        automatic: Option<Automatic>,
         user: Option<&str>,
     ) -> Result<(), ApiError> {
         let (key, version) = entry;
@@ -228,13 +230,15 @@ impl Datasets {
             self.store().project_bytes().check(&project)?;
         }
 
-        let is_limited = automatic_ms.is_some() || user.is_some();
+        let is_limited = automatic.is_some() || user.is_some();
         let reserved = if is_limited { self.reserve_copy(entry, member, user).await? } else { None };
 
-        let order = Order { project, name, version: number, failure: None, automatic_ms };
+        let automatic_ms = automatic.map(|_| now_ms());
+        let hour_micro_max = automatic.and_then(|it| it.hour_micro_max);
+        let order = Order { project, name, version: number, failure: None, automatic_ms, hour_micro_max };
         self.update(key, |version, batch| {
             // The owner may have deleted a copy since the loop read the version.
-            if automatic_ms.is_some() && version.copies < 2 && !version.lost_in.contains(&member) {
+            if automatic.is_some() && version.wanted_copies(self.me) < 2 && !version.lost_in.contains(&member) {
                 return;
             }
             ORDERS.put(batch, &(version.id, member), &order);
@@ -268,11 +272,16 @@ impl Datasets {
             is_last = version.stored_in.contains(&member) && !others.iter().any(|it| version.stored_in.contains(it));
             if !is_last {
                 let was_lost = version.lost_in.contains(&member);
+                let wanted = version.wanted_copies(self.me);
                 version.stored_in.retain(|stored| *stored != member);
                 version.lost_in.retain(|lost| *lost != member);
-                if !was_lost {
-                    version.copies = version.copies.min(version.stored_in.len().try_into().unwrap_or(u8::MAX));
+
+                let left = u8::try_from(version.stored_in.len()).unwrap_or(u8::MAX).max(1);
+                if !was_lost && left < wanted {
+                    version.next_copies = Some(version.inherited_copies());
+                    version.copies = left;
                 }
+
                 ORDERS.delete(batch, &(version.id, member));
                 DROPS.put(batch, &(member, version.id), &content);
                 if is_purge {
@@ -407,11 +416,15 @@ impl Datasets {
             version.stored_in.iter().partition(|it| self.has_left(**it));
         view.stored_in = stored.iter().map(|member| self.region(*member)).collect();
         view.lost_in = version.lost_in.iter().chain(&left).map(|member| self.region(*member)).collect();
-        view.copies = version.copies.max(1);
+        view.copies = version.wanted_copies(self.me);
+        view.up_to = version.cost_limit().filter(|_| view.copies > 1).map(<[_]>::to_vec);
         view.copied_bytes = version.copied_bytes;
         view.state = match stored.len() {
             0 => "lost",
-            1 if version.copies > 1 || !view.lost_in.is_empty() => "one_copy",
+            1 if view.copies > 1 || !view.lost_in.is_empty() => {
+                view.one_copy = Some(self.why_one_copy(key, version, &orders));
+                "one_copy"
+            }
             _ => "stored",
         }
         .to_owned();
@@ -433,6 +446,7 @@ impl Datasets {
                 let mut charge = DatasetChargeView::default();
                 (charge.region, charge.currency) = (self.region(member), period.currency);
                 charge.price_hour_micro = period.price_hour_micro;
+                charge.size_bytes = period.size_bytes;
                 view.charges.push(charge);
             }
         }

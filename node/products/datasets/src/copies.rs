@@ -1,7 +1,7 @@
 //! The copies that this region stores, for itself or for other homes. They are never evicted.
 
 use crate::protocol::{CopyHealth, CopyStatus, Grant, Keep, cache_key, ticket};
-use crate::rows::{COPIES, Content, StoredCopy};
+use crate::rows::{COPIES, Content, SALES, StoredCopy};
 use crate::transfer::{sha256_manifest, stored_artifacts};
 use crate::{Datasets, failed};
 use adapter_contract::sync::lock;
@@ -129,12 +129,22 @@ impl Datasets {
     pub(crate) async fn check(&self, home: MemberId, ids: Vec<TaskId>) -> Result<Vec<CopyHealth>, Reason> {
         let _lock = self.copies_lock.lock().await;
         let copies: Vec<_> = ids.iter().map(|id| self.copy(home, *id)).collect::<Result<_, _>>()?;
-        let found: Vec<_> =
+        let mut found: Vec<_> =
             self.with_store(move |store| Ok(copies.iter().map(|copy| health(store, copy.as_ref())).collect())).await?;
 
-        for (id, health) in ids.into_iter().zip(&found) {
+        let mut rented = BTreeSet::new();
+        if found.contains(&CopyHealth::Absent) {
+            for sale in SALES.rows(self.records()).within(&home).values() {
+                rented.insert(sale.map_err(failed)?.version);
+            }
+        }
+
+        for (id, health) in ids.into_iter().zip(&mut found) {
             if *health != CopyHealth::Whole {
                 self.end_sales(home, id).await?;
+            }
+            if *health == CopyHealth::Absent && home != self.me && !rented.contains(&id) {
+                *health = CopyHealth::Forgotten;
             }
         }
         Ok(found)
@@ -175,7 +185,7 @@ impl Datasets {
 
     /// Starts fetching a copy, or returns how far that is.
     pub(crate) async fn keep(self: &Arc<Self>, home: MemberId, keep: Keep) -> Result<CopyStatus, Reason> {
-        let Keep { id, label, project, access } = keep;
+        let Keep { id, label, project, access, hour_micro_max } = keep;
         let _lock = self.copies_lock.lock().await;
         let stored = self.copy(home, id)?;
         let running = lock(&self.fetching).get(&(home, id)).cloned();
@@ -192,6 +202,7 @@ impl Datasets {
                 }
                 (Err(reason), _) => return Ok(CopyStatus::Failed(reason.detail)),
                 (Ok(()), Some(copy)) => {
+                    self.forget_shares(home, &copy);
                     if !self.complete(home, id, copy).await? {
                         return Ok(CopyStatus::Failed("a part does not match the dataset's manifest".into()));
                     }
@@ -217,11 +228,14 @@ impl Datasets {
                 if let Err(reason) = self.check_guest_room(home, access.content.size_bytes) {
                     return Ok(CopyStatus::Failed(reason.detail));
                 }
-                if let Err(reason) = self.check_guest_funds(home, access.content.size_bytes).await {
-                    return Ok(CopyStatus::Failed(reason.detail));
-                }
+                let whole_rent = match self.price_guest_copy(home, access.content.size_bytes, hour_micro_max).await {
+                    Ok(rent) => rent,
+                    Err(reason) => return Ok(CopyStatus::Failed(reason.detail)),
+                };
+
                 let label = label.chars().filter(|c| !c.is_control()).take(LABEL_CHARS_MAX).collect();
-                let copy = StoredCopy::new(access.content, label, project.filter(|_| home == self.me));
+                let mut copy = StoredCopy::new(access.content, label, project.filter(|_| home == self.me));
+                copy.whole_rent = whole_rent;
                 COPIES.store(self.records(), &(home, id), &copy).await.map_err(failed)?;
                 copy
             }
@@ -297,6 +311,8 @@ impl Datasets {
         self.end_sales(home, id).await?;
         self.close_meter((home, id), true).await?;
         if let Some(copy) = self.copy(home, id)? {
+            self.forget_shares(home, &copy);
+
             let mut siblings = Vec::new();
             for row in COPIES.rows(self.records()).within(&home) {
                 let ((_, other_id), other) = row.map_err(failed)?;

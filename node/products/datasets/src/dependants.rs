@@ -86,9 +86,9 @@ impl Datasets {
             Err(error) if error.code == Code::Conflict => self.copy_home(&entry).await?,
             Err(error) => return Err(error),
             // The owner has not asked for fewer copies, so the repair loop makes this one elsewhere.
-            Ok(()) if entry.1.copies > 1 => {
+            Ok(()) if entry.1.wanted_copies(self.me) > 1 => {
                 let updated = self.update(&entry.0, |version, _| {
-                    version.copies = entry.1.copies;
+                    version.keep_wanting(&entry.1);
                     version.lost_in.push(member);
                 });
                 updated.await?;

@@ -97,7 +97,7 @@ impl Datasets {
 
     /// The owner has not asked for fewer copies, so the repair loop makes the removed one in an allowed region.
     async fn restore_copies(&self, (key, before): &Entry) -> Result<(), Reason> {
-        self.update(key, |version, _| version.copies = version.copies.max(before.copies)).await?;
+        self.update(key, |version, _| version.keep_wanting(before)).await?;
         for member in &before.stored_in {
             self.check_copies_in(*member);
         }

@@ -11,24 +11,27 @@
 //! ```
 //!
 //! All calls are idempotent, and `upkeep` repeats them from the home's records until they succeed.
-//! `repair` checks that the copies exist, and orders new ones.
+//! `repair` checks that the copies exist, and orders new ones in the `destinations` that their owner's `quote` covers.
 
 mod backed_up;
 mod catalogue;
 mod copies;
 mod dependants;
+mod destinations;
 mod egress;
 mod holdings;
 mod orphans;
 mod outputs;
 mod protocol;
 mod purge;
+mod quote;
 mod rent;
 mod repair;
 mod restrictions;
 pub mod routes;
 mod rows;
 mod settings;
+mod sharing;
 mod snapshots;
 mod spending;
 mod staging;
@@ -37,11 +40,12 @@ mod tests;
 mod transfer;
 mod upkeep;
 
-pub use backed_up::{BackedUpDataset, backed_up_datasets};
+pub use backed_up::{BackedUpDataset, backed_up_datasets, pins_of_copied_versions};
 
 use consensus_base::shared::Shared;
+use consensus_base::time::Timestamp;
 use consensus_store::Records;
-use cpi::ids::{MemberId, TaskId};
+use cpi::ids::{MemberId, RegionName, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::projects::ProjectArtifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactStore};
@@ -78,6 +82,8 @@ pub struct DatasetParts {
     pub runs: RunTable,
     /// The node's data folder, which no dataset may expose.
     pub data_dir: PathBuf,
+    /// The other regions that may get automatic copies; empty for all.
+    pub custodian_regions: Vec<RegionName>,
     /// Stops the background work.
     pub stop: CancellationToken,
 }
@@ -102,6 +108,12 @@ pub struct Datasets {
     reserved: Mutex<BTreeMap<(TaskId, MemberId), spending::ReservedCopy>>,
     /// The copies whose transfers this region is charging for.
     meters: Mutex<egress::Meters>,
+    /// Why the repair loop's last attempt to order a copy came to nothing, by version id.
+    obstacles: Mutex<BTreeMap<TaskId, destinations::Obstacle>>,
+    /// What the copies that this region stores for others are charged for.
+    shares: Mutex<sharing::Shares>,
+    /// When a rental of this home last ended, by region and project. The project's other copies there then share less.
+    rentals_ended: Mutex<BTreeMap<(MemberId, String), Timestamp>>,
 }
 
 impl Datasets {
@@ -119,6 +131,9 @@ impl Datasets {
             ordered: Mutex::default(),
             reserved: Mutex::default(),
             meters: Mutex::default(),
+            obstacles: Mutex::default(),
+            shares: Mutex::default(),
+            rentals_ended: Mutex::default(),
         };
         if let Err(error) = datasets.settings().and_then(|settings| datasets.apply(&settings)) {
             tracing::error!(%error, "failed to apply the settings of the dataset cache; will retry");

@@ -83,12 +83,18 @@ pub(crate) struct Grant {
     pub egress: Option<u32>,
 }
 
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Rent {
     pub id: TaskId,
     pub version: TaskId,
     /// A rental that has had a period never begins again.
     pub is_new: bool,
+    /// The pseudonym of the version's project, whose copies pay once for the chunks that they share.
+    #[serde(default)]
+    pub project: String,
+    /// Whether another region stores the version too.
+    #[serde(default)]
+    pub has_other_copy: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -98,6 +104,9 @@ pub(crate) struct Keep {
     /// Only in a home's call to itself.
     pub project: Option<String>,
     pub access: Access,
+    /// The copy is refused unless its rent is known, and at most this many millionths per hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hour_micro_max: Option<u64>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -117,8 +126,10 @@ pub(crate) enum CopyHealth {
     Whole,
     /// The region means to store it, but lacks a part.
     Damaged,
-    /// The region has no record of it. Its operator may have deleted it.
+    /// The region has deleted it, probably at its operator's request.
     Absent,
+    /// The region has no record of it or of its rent, as after a lost disk.
+    Forgotten,
 }
 
 /// The id under which a region that stores version `id` pins it for `reader`. That region computes it, so that a home

@@ -1,12 +1,14 @@
 //! Charges for the copies that one region stores for another, like lasting volumes of their size.
 //!
 //! A rental has one period. It begins in response to the home's call, so the home knows the earliest time at which it can
-//! have begun. It ends when the copy is deleted, even if the region learns of that later.
+//! have begun. It ends when the copy is deleted, even if the region learns of that later. It also ends when
+//! the copy's share of common chunks changes (`sharing`), and the home then begins another.
 
 use crate::catalogue::reference;
 use crate::protocol::{DROP, LATE_DROP, RENT, Rent};
-use crate::rows::{Content, PURCHASES, Purchase, SALES, Sale, VERSIONS, Version, VersionKey};
+use crate::rows::{COPIES, Content, PURCHASES, Purchase, SALES, Sale, StoredCopy, VERSIONS, Version, VersionKey};
 use crate::{Datasets, failed};
+use adapter_contract::sync::lock;
 use consensus_base::time::Timestamp;
 use consensus_billing::rental::{Rental, RentalPeriod};
 use consensus_core::negotiation::Negotiator;
@@ -105,20 +107,52 @@ impl Datasets {
     /// Begins a rental, or returns its state. `None` if there is no such copy or rental.
     pub(crate) async fn sell(&self, home: MemberId, rent: Rent) -> Result<Option<RentalPeriod>, Reason> {
         let _lock = self.copies_lock.lock().await;
-        let sale = match SALES.get(self.records(), &(home, rent.id)).map_err(failed)? {
-            Some(sale) => sale,
-            None => {
-                let copy = self.copy(home, rent.version)?.filter(|copy| copy.is_complete && rent.is_new);
-                let Some(copy) = copy else { return Ok(None) };
-                // A home that was restored from a backup may have forgotten a rental.
-                self.end_sales(home, rent.version).await?;
-                let sale = Sale { version: rent.version, period: self.price(home, copy.content.size_bytes).await? };
-                SALES.store(self.records(), &(home, rent.id), &sale).await.map_err(failed)?;
+        let copy = self.note_rented(home, &rent).await?;
+        let key = (home, rent.id);
+
+        let sale = match (SALES.get(self.records(), &key).map_err(failed)?, copy) {
+            (Some(sale), Some(copy)) if sale.period.ended_at.is_none() => {
+                let whole = self.whole_rent(home, rent.version, copy, Some(&sale)).await?;
+                if self.due_rent(home, &rent, &whole).await?.price_hour_micro != sale.period.price_hour_micro {
+                    // The home responds with a new rental.
+                    self.end_sales(home, rent.version).await?;
+                    return Ok(SALES.get(self.records(), &key).map_err(failed)?.map(|ended| ended.period));
+                }
                 sale
             }
+            (Some(sale), _) => sale,
+            (None, Some(copy)) if rent.is_new => {
+                // A home that was restored from a backup may have forgotten a rental.
+                self.end_sales(home, rent.version).await?;
+
+                let whole = self.whole_rent(home, rent.version, copy, None).await?;
+                let sale = Sale { version: rent.version, period: self.due_rent(home, &rent, &whole).await? };
+                SALES.store(self.records(), &key, &sale).await.map_err(failed)?;
+                sale
+            }
+            (None, _) => return Ok(None),
         };
         self.report(rent.id, Rental::To(home), &sale.period).await?;
         Ok(Some(sale.period))
+    }
+
+    /// The rent for the whole of a copy. If it has none yet, it gets that of its `open` sale, or else today's.
+    async fn whole_rent(
+        &self,
+        home: MemberId,
+        version: TaskId,
+        mut copy: StoredCopy,
+        open: Option<&Sale>,
+    ) -> Result<RentalPeriod, Reason> {
+        let whole = match (&copy.whole_rent, open) {
+            (Some(whole), _) => return Ok(whole.clone()),
+            (None, Some(sale)) => sale.period.clone(),
+            (None, None) => self.price(home, copy.content.size_bytes).await?,
+        };
+
+        copy.whole_rent = Some(whole.clone());
+        COPIES.store(self.records(), &(home, version), &copy).await.map_err(failed)?;
+        Ok(whole)
     }
 
     /// Ends the charge for a copy, and forgets old rentals. The caller holds the lock of the copies.
@@ -214,10 +248,12 @@ impl Datasets {
                 continue;
             }
 
+            let ended_at = lock(&self.rentals_ended).get(&(key.1, purchase.dataset.0.clone())).copied();
+            let may_share_less = ended_at.is_some_and(|at| at >= purchase.synced_at);
             let interval_ms = match purchase.period {
                 // Each pause is as long as all earlier ones together.
                 None => purchase.synced_at.0.saturating_sub(purchase.asked_at.0).clamp(SYNC_EVERY_MS.0, RETRY_MS_MAX),
-                Some(_) if purchase.stopped_at.is_some() => SYNC_EVERY_MS.0,
+                Some(_) if purchase.stopped_at.is_some() || may_share_less => SYNC_EVERY_MS.0,
                 Some(_) => SYNC_EVERY_MS.1,
             };
             let may_respond = self.is_reachable(key.1) || self.has_left(key.1);
@@ -242,7 +278,14 @@ impl Datasets {
 
     async fn sync_purchase(&self, key: (TaskId, MemberId), mut purchase: Purchase) -> Result<(), Reason> {
         let (version, member) = key;
-        let rent = Rent { id: purchase.id, version, is_new: purchase.period.is_none() };
+        let stored = self.still_stored(&purchase, member)?;
+        let rent = Rent {
+            id: purchase.id,
+            version,
+            is_new: purchase.period.is_none(),
+            project: self.project_for(member, &purchase.dataset.0)?,
+            has_other_copy: stored.is_none_or(|version| version.stored_in.len() > 1),
+        };
         let response = if self.has_left(member) { Ok(None) } else { self.parts.mesh.call(RENT, member, &rent).await };
         purchase.synced_at = now();
         let Ok(sold) = response else { return PURCHASES.store(self.records(), &key, &purchase).await.map_err(failed) };
@@ -269,6 +312,7 @@ impl Datasets {
             // The region may have a new copy by now.
             Some(Purchase::new(purchase.dataset))
         } else {
+            lock(&self.rentals_ended).insert((member, purchase.dataset.0), now());
             None
         };
         PURCHASES.write(self.records(), &key, next.as_ref()).await.map_err(failed)

@@ -3,11 +3,12 @@
 
 use crate::Datasets;
 use crate::catalogue::{Entry, reference};
+use crate::destinations::Automatic;
 use crate::protocol::{CHECK, CopyHealth};
 use crate::rows::{DROPS, ORDERS, Order, VERSIONS, Version};
 use adapter_contract::sync::lock;
 use async_trait::async_trait;
-use cpi::ids::{MemberId, RegionName, TaskId};
+use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use node_alerts::Fault;
 use node_api::time::now_ms;
@@ -27,8 +28,6 @@ const RETRY_MS: u64 = 3_600_000;
 
 struct DatasetRepair {
     datasets: Arc<Datasets>,
-    /// The other regions that may get automatic copies; empty for all.
-    trusted: Vec<RegionName>,
     /// Since when each region has been unreachable, in Unix ms.
     away_since: Mutex<BTreeMap<MemberId, u64>>,
     /// Held while copies are ordered, so that the checks of two regions do not both order one.
@@ -36,11 +35,10 @@ struct DatasetRepair {
 }
 
 impl Datasets {
-    /// Its part in the repair loop. If `trusted` names regions, only those get automatic copies.
-    pub fn repairer(self: &Arc<Self>, trusted: Vec<RegionName>) -> Arc<dyn Repairer> {
+    /// Its part in the repair loop.
+    pub fn repairer(self: &Arc<Self>) -> Arc<dyn Repairer> {
         Arc::new(DatasetRepair {
             datasets: Arc::clone(self),
-            trusted,
             away_since: Mutex::default(),
             ordering: Default::default(),
         })
@@ -81,6 +79,13 @@ impl Datasets {
         health: CopyHealth,
     ) -> Result<(), RepairError> {
         let is_whole = health == CopyHealth::Whole && !DROPS.contains(self.records(), &(member, version.id))?;
+
+        // A region that has lost its disk has not refused the copy, so it is a destination like any other.
+        let is_replaceable = !version.stored_in.is_empty() && version.wanted_copies(self.me) > 1;
+        if health == CopyHealth::Forgotten && is_replaceable && version.lost_in.contains(&member) {
+            self.update(key, |version, _| version.lost_in.retain(|lost| *lost != member)).await?;
+            return Ok(());
+        }
         if is_whole == version.stored_in.contains(&member) {
             return Ok(());
         }
@@ -123,34 +128,13 @@ impl DatasetRepair {
         version.stored_in.iter().filter(|member| self.is_present(**member)).count()
     }
 
-    /// The regions that may get a new copy: first the home, where it is free. The others have one order for all versions
-    /// of a dataset, which then share their chunks.
-    fn candidates(&self, (key, version): &Entry) -> Vec<MemberId> {
-        let datasets = &self.datasets;
-        let policy = datasets.policy(&key.0);
-        let mut candidates = Vec::new();
-        for (member, known) in datasets.parts.members.load().iter() {
-            let is_listed = self.trusted.is_empty() || self.trusted.contains(&known.place.region);
-            let is_trusted = is_listed && policy.as_ref().is_ok_and(|policy| policy.allows_custodian(*member));
-            let is_eligible =
-                *member == datasets.me || (known.active && is_trusted && !version.lost_in.contains(member));
-            if is_eligible && !version.stored_in.contains(member) && datasets.check_admits("", version, *member).is_ok()
-            {
-                candidates.push(*member);
-            }
-        }
-        candidates.sort_by_cached_key(|member| {
-            (*member != datasets.me, crate::id_of(&format!("{} {} {member}", key.0, key.1.0)))
-        });
-        candidates
-    }
-
     /// Orders the repair of the copy in `damaged`, and new copies until the version has as many as its owner wants.
     async fn order_missing(&self, entry: &Entry, damaged: Option<MemberId>) -> Result<(), RepairError> {
         let datasets = &self.datasets;
         let version = &entry.1;
-        let mut missing = usize::from(version.copies).saturating_sub(self.present_copies(version));
-        if damaged.is_none() && version.copies < 2 {
+        let wanted = version.wanted_copies(datasets.me);
+        let mut missing = usize::from(wanted).saturating_sub(self.present_copies(version));
+        if damaged.is_none() && wanted < 2 {
             return Ok(());
         }
 
@@ -173,32 +157,41 @@ impl DatasetRepair {
             return Ok(());
         }
 
-        let mut members = Vec::from_iter(damaged);
-        if missing > 0 {
-            members.extend(self.candidates(entry));
-        }
-        for member in members {
-            if (missing > 0 || damaged == Some(member)) && datasets.is_reachable(member) && asked.insert(member) {
-                match datasets.place_order(entry, member, Some(now_ms()), None).await {
-                    Ok(()) => missing = missing.saturating_sub(1),
-                    Err(error) => tracing::debug!(%member, error = error.detail, "failed to order a copy of a dataset"),
-                }
+        if let Some(member) = damaged.filter(|member| datasets.is_reachable(*member) && !asked.contains(member)) {
+            asked.insert(member);
+            match datasets.place_order(entry, member, Some(Automatic::default()), None).await {
+                Ok(()) => missing = missing.saturating_sub(1),
+                Err(error) => tracing::debug!(%member, error = error.detail, "failed to order the repair of a dataset"),
             }
         }
+
+        let mut members = if missing > 0 { datasets.destinations(&entry.0, version) } else { Vec::new() };
+        members.retain(|member| datasets.is_reachable(*member) && !asked.contains(member));
+        datasets.order_in_best(entry, members, missing).await;
         Ok(())
     }
 
-    fn fault(&self, entry: &Entry) -> Option<(&'static str, Fault)> {
-        let (key, version) = entry;
+    fn fault(&self, (key, version): &Entry) -> Option<(&'static str, Fault)> {
+        let datasets = &self.datasets;
         let name = reference(key);
+        let has_one_copy = !version.stored_in.is_empty() && self.present_copies(version) < 2;
+
+        // An upgrade may leave thousands of these, so they share one alert.
+        if has_one_copy && datasets.awaits_confirmation(version.id) {
+            let subject = format!("datasets of {} in {}", version.created_by, key.0);
+            let summary = "some datasets have only one copy, because the price of a second is not confirmed".to_owned();
+            let fault = Fault::new(&subject, summary, "`causeway data protect` shows it, and asks.", Vec::new());
+            return Some((ONE_COPY, fault.owned_by(&key.0, Some(&version.created_by))));
+        }
+
+        let could_have_more =
+            || version.wanted_copies(datasets.me) > 1 && !datasets.destinations(key, version).is_empty();
         let (kind, summary, next_step) = if version.stored_in.is_empty() {
-            let next_step = "Upload it again with `causeway data put`, restore a backup with its artifacts, or delete it. \
+            let next_step = "Upload it again with `causeway data put`, restore a backup, or delete it. \
                 The upload also becomes the latest version; delete that one if tasks should keep reading a newer one.";
             (DATASET_LOST, format!("no region has a whole copy of dataset {name} any more"), next_step)
-        } else if self.present_copies(version) < 2
-            && (!version.lost_in.is_empty() || (version.copies > 1 && !self.candidates(entry).is_empty()))
-        {
-            let next_step = "See `causeway data show`, and add a copy with `causeway data copy`.";
+        } else if has_one_copy && (!version.lost_in.is_empty() || could_have_more()) {
+            let next_step = "`causeway data show` has the reason, and `causeway data copy` adds a copy.";
             (ONE_COPY, format!("dataset {name} has only one copy"), next_step)
         } else {
             return None;

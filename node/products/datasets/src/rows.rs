@@ -5,6 +5,7 @@ use consensus_billing::rental::RentalPeriod;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::task::job::FolderInput;
 use node_api::datasets::DatasetCacheSettings;
+use node_api::spending::CostEstimate;
 use node_storage::{Table, tables};
 use node_tasks::service::datasets::ResultFolder;
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,8 @@ pub(crate) const PURGES: Table<ContentDigest, u64> = Table::plain(tables::PLACE_
 /// The purges that a region has yet to confirm, by region and version id.
 pub(crate) const REMOVALS: Table<(MemberId, TaskId), Removal> = Table::versioned::<1>(tables::DATASET_REMOVALS);
 pub(crate) const SETTINGS: Table<(), DatasetCacheSettings> = Table::versioned::<1>(tables::DATASET_STATE).under(b"s");
+
+pub(crate) const DEFAULT_COPIES: u8 = 2;
 
 pub(crate) fn version_key(project: &str, name: &str, version: u32) -> VersionKey {
     (project.to_owned(), (name.to_owned(), version))
@@ -69,9 +72,15 @@ pub(crate) struct Version {
     /// The regions whose copy was found damaged or gone.
     #[serde(default)]
     pub lost_in: Vec<MemberId>,
-    /// Copies are made until this many regions store it.
+    /// Copies are made until this many regions store it. It is 0 if its owner has neither chosen a number nor seen a quote.
     #[serde(default)]
     pub copies: u8,
+    /// What `copies` was before its owner deleted a copy. The next version inherits this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_copies: Option<u8>,
+    /// The most that each automatic copy may cost, if it was quoted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub up_to: Option<Vec<CostEstimate>>,
     /// The size of the copies and repairs that were made automatically.
     #[serde(default)]
     pub copied_bytes: u64,
@@ -104,6 +113,37 @@ impl Version {
         self.stored_in.iter().chain(caching).copied().collect()
     }
 
+    /// The number of regions that are to store it. `home` has its catalogue.
+    pub fn wanted_copies(&self, home: MemberId) -> u8 {
+        // An upload has left its home only because its owner deleted it there.
+        let was_moved = self.task.is_none() && !self.stored_in.contains(&home) && !self.lost_in.contains(&home);
+        match self.copies {
+            _ if self.content.is_none() => 1,
+            0 if was_moved => 1,
+            0 => DEFAULT_COPIES,
+            copies => copies,
+        }
+    }
+
+    /// The `copies` of a later version that states none.
+    pub fn inherited_copies(&self) -> u8 {
+        match self.next_copies.unwrap_or(self.copies) {
+            0 => DEFAULT_COPIES,
+            copies => copies,
+        }
+    }
+
+    /// The most that each automatic copy may cost. `None` allows any price, and an empty list only free copies.
+    pub fn cost_limit(&self) -> Option<&[CostEstimate]> {
+        if self.copies == 0 { Some(&[]) } else { self.up_to.as_deref() }
+    }
+
+    /// Undoes the effect on `copies` of a deletion that its owner has not asked for.
+    pub fn keep_wanting(&mut self, before: &Self) {
+        self.copies = before.copies;
+        self.next_copies = before.next_copies;
+    }
+
     /// Records that `member` may fetch it.
     pub fn note_reader(&mut self, member: MemberId) {
         if !self.readers.contains(&member) {
@@ -133,6 +173,8 @@ impl Version {
             stored_in: Vec::new(),
             lost_in: Vec::new(),
             copies: 0,
+            next_copies: None,
+            up_to: None,
             copied_bytes: 0,
             readers: Vec::new(),
             purged_in: Vec::new(),
@@ -164,6 +206,24 @@ pub(crate) struct StoredCopy {
     /// When its home was found to have left the federation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abandoned_ms: Option<u64>,
+    /// The rent for its whole size. It keeps this first price, and pays the part of it that `sharing` leaves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub whole_rent: Option<RentalPeriod>,
+    /// Set once its home has asked to rent it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sharing: Option<Sharing>,
+    /// Whether its home last reported that another region stores it too.
+    #[serde(default)]
+    pub has_other_copy: bool,
+}
+
+/// The place of a copy among those whose common chunks are charged once.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Sharing {
+    /// The pseudonym of its project.
+    pub project: String,
+    /// The copy with the lowest position pays for a chunk.
+    pub position: u64,
 }
 
 impl StoredCopy {
@@ -181,6 +241,9 @@ impl StoredCopy {
             made_ms,
             egress: None,
             abandoned_ms: None,
+            whole_rent: None,
+            sharing: None,
+            has_other_copy: false,
         }
     }
 }
@@ -196,6 +259,9 @@ pub(crate) struct Order {
     /// When the repair loop ordered it, in Unix ms.
     #[serde(default)]
     pub automatic_ms: Option<u64>,
+    /// The region must refuse it at a higher rent, in millionths per hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hour_micro_max: Option<u64>,
 }
 
 /// The purge of a version in one region.

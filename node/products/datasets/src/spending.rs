@@ -25,7 +25,7 @@ pub(crate) fn egress_commitment(period: &RentalPeriod) -> Commitment {
     Commitment::once(&period.currency, terms.egress_micro_max(), now())
 }
 
-fn spend_of(project: &str, name: &str) -> Spend {
+pub(crate) fn spend_of(project: &str, name: &str) -> Spend {
     Spend::new(Payer::Project(project.to_owned()), SpendKind::Dataset, name)
 }
 
@@ -147,19 +147,31 @@ impl Datasets {
         self.parts.negotiation.reserve(&spend).await.map(|_| Some(period))
     }
 
-    /// As a seller: fails if the account of `home` does not cover a new copy.
-    pub(crate) async fn check_guest_funds(&self, home: MemberId, size_bytes: u64) -> Result<(), Reason> {
+    /// As a seller: the rent for a new copy of `home`, if it has a price now. Fails if the buyer's account does not cover
+    /// it, or if it is not known to be at most `hour_micro_max`.
+    pub(crate) async fn price_guest_copy(
+        &self,
+        home: MemberId,
+        size_bytes: u64,
+        hour_micro_max: Option<u64>,
+    ) -> Result<Option<RentalPeriod>, Reason> {
         if home == self.me {
-            return Ok(());
+            return Ok(None);
         }
 
-        // A copy that has no price for another reason is stored, and charged once it has one.
-        let mut spend = Spend::new(Payer::Partner(home), SpendKind::Dataset, "");
-        match self.price(home, size_bytes).await {
-            Ok(period) => spend.rent(&period.currency, period.price_hour_micro),
-            Err(reason) if reason.code == ReasonCode::BudgetExceeded => return Err(reason),
-            Err(_) => {}
+        let period = match self.price(home, size_bytes).await {
+            Ok(period) => period,
+            Err(reason) if reason.code == ReasonCode::BudgetExceeded || hour_micro_max.is_some() => return Err(reason),
+            // It is stored, and charged once it has a price.
+            Err(_) => return Ok(None),
+        };
+        if hour_micro_max.is_some_and(|most| period.price_hour_micro > most) {
+            let detail = format!("the price in {} has risen since it was quoted", self.region(self.me));
+            return Err(Reason::new(ReasonCode::BudgetExceeded, detail));
         }
-        self.parts.negotiation.reserve(&spend).await.map(drop)
+
+        let mut spend = Spend::new(Payer::Partner(home), SpendKind::Dataset, "");
+        spend.rent(&period.currency, period.price_hour_micro);
+        self.parts.negotiation.reserve(&spend).await.map(|_| Some(period))
     }
 }

@@ -111,8 +111,13 @@ impl Datasets {
         let region = self.region(member);
         let last = lock(&self.ordered).get(&(id, member)).cloned();
 
-        // The policy may have changed since the repair loop ordered the copy.
-        if order.automatic_ms.is_some() && member != self.me && !self.policy(&order.project)?.allows_storage(member) {
+        // The rules may have changed since the repair loop ordered the copy. A repair sends nothing to a new region.
+        let is_excluded = order.automatic_ms.is_some() && member != self.me && {
+            let policy = self.policy(&order.project)?;
+            let can_tell = !was_stored && self.is_reachable(member) && self.tasks().is_ok();
+            !policy.allows_storage(member) || (can_tell && !self.is_destination(&policy, &version, member))
+        };
+        if is_excluded {
             let withdrawn = self.update(&key, |_, batch| {
                 ORDERS.delete(batch, &(id, member));
                 if !was_stored {
@@ -141,7 +146,8 @@ impl Datasets {
             Ok(access) => {
                 let is_lost = access.sources.is_empty() && access.ticket != id;
                 let project = (member == self.me).then(|| order.project.clone());
-                let keep = Keep { id, label: format!("data:{}@{}", order.name, order.version), project, access };
+                let label = format!("data:{}@{}", order.name, order.version);
+                let keep = Keep { id, label, project, access, hour_micro_max: order.hour_micro_max };
                 match self.parts.mesh.call(KEEP, member, &keep).await {
                     Ok(CopyStatus::Fetching(_) | CopyStatus::Waiting(_)) if is_lost => {
                         CopyStatus::Failed("no region has a whole copy any more".to_owned())

@@ -438,6 +438,8 @@ const REPEATABLE: &[&str] = &[
     "/v1/artifacts:missing",
     "/v1/datasets/{dataset}",
     "/v1/datasets/{dataset}/fetch",
+    "/v1/datasets/{dataset}/copies",
+    "/v1/datasets/{dataset}/versions:estimate",
     "/v1/datasets/{dataset}/copies/{region}",
     "/v1/dataset-cache",
     "/v1/scheduling-policy",

@@ -15,7 +15,7 @@ from ._http import Connection
 from ._inputs import Inputs
 from ._outputs import save
 from ._portable import Names
-from ._spending import Estimate
+from ._spending import CopyQuote, Estimate
 from .errors import CausewayError
 from .models import Artifact, Dataset, Json
 
@@ -42,17 +42,18 @@ class DatasetCalls:
         classification: str | Sequence[str] | None = None,
         follow_links: bool = False,
         copies: int | None = None,
+        up_to: CopyQuote | None = None,
     ) -> Dataset:
         """Uploads a folder or a file as the next version. If nothing has changed, returns the latest version.
 
-        With `task:TASK/OUTPUT` as the source, nothing is transferred. `copies` is the number of regions that store it.
+        With `task:TASK/OUTPUT` as the source, nothing is transferred. `copies` is the number of regions that store it,
+        by default two. Another region may charge for its copy: see `quote_dataset`, and pass that quote as `up_to`.
         The restrictions default to those of the latest version. An empty list drops one, which needs the right to
         declassify if the files are already stored under it.
         """
-        given = {"residency": residency, "classifications": classification}
-        new: Json = {key: [one] if isinstance(one, str) else list(one) for key, one in given.items() if one is not None}
-        if copies is not None:
-            new["copies"] = copies
+        new = _new_version(residency, classification, copies)
+        if up_to is not None and up_to.priced:
+            new["up_to"] = up_to.raw["costs"]
         if isinstance(source, str) and source.startswith("task:") and not Path(source).exists():
             return Dataset.parse(self._connection.call("PUT", _path(name), json=new | {"from": source}))
 
@@ -62,6 +63,26 @@ class DatasetCalls:
             content = inputs.dataset(name, Path(source))
             inputs.upload(self._connection)
         return Dataset.parse(self._connection.call("PUT", _path(name), json=new | content))
+
+    def quote_dataset(
+        self,
+        dataset: Dataset | str,
+        size_bytes: int | None = None,
+        *,
+        residency: str | Sequence[str] | None = None,
+        classification: str | Sequence[str] | None = None,
+        copies: int | None = None,
+    ) -> CopyQuote:
+        """Returns what the automatic copies of a version cost or, with `size_bytes`, those of the next upload."""
+        if size_bytes is None:
+            return CopyQuote.parse(self._connection.call("GET", _path(dataset) + "/copies"))
+        new = _new_version(residency, classification, copies) | {"size_bytes": size_bytes}
+        return CopyQuote.parse(self._connection.call("POST", _path(dataset) + "/versions:estimate", json=new))
+
+    def protect_dataset(self, dataset: Dataset | str, up_to: CopyQuote) -> Dataset:
+        """Confirms the quote for a version that has one copy. The second is made in the background."""
+        body = {"up_to": up_to.raw["costs"]}
+        return Dataset.parse(self._connection.call("PUT", _path(dataset) + "/copies", json=body))
 
     def datasets(self, name: str | None = None) -> list[Dataset]:
         """Lists the latest version of each of the project's datasets, or all versions of `name`."""
@@ -157,6 +178,16 @@ class DatasetCalls:
         manifest = json.loads(b"".join(chain([head], chunks)))
         archives = ({"path": dataset.reference, "unpack_into": ".", **part} for part in manifest.get("archives", []))
         return [Artifact.parse(part) for part in chain(manifest.get("files", []), archives)]
+
+
+def _new_version(
+    residency: str | Sequence[str] | None, classification: str | Sequence[str] | None, copies: int | None
+) -> Json:
+    given = {"residency": residency, "classifications": classification}
+    new: Json = {key: [one] if isinstance(one, str) else list(one) for key, one in given.items() if one is not None}
+    if copies is not None:
+        new["copies"] = copies
+    return new
 
 
 def _path(dataset: Dataset | str) -> str:

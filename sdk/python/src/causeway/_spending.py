@@ -45,6 +45,26 @@ class Estimate:
         return _costs(self.raw, "expected")
 
 
+@dataclass(frozen=True)
+class CopyQuote:
+    """What each automatic copy of a dataset's version costs: at most `costs`, and `expected` in the first of `regions`.
+
+    `one_copy` says why no copy would be made now.
+    """
+
+    regions: list[str]
+    costs: list[Cost]
+    expected: list[Cost]
+    priced: bool
+    one_copy: str | None
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        one_copy = raw.get("one_copy", {}).get("detail")
+        return cls(raw["regions"], _costs(raw), _costs(raw, "expected"), raw["priced"], one_copy, raw)
+
+
 def up_to_parameter(shown: Estimate | None) -> Json:
     """The query that holds a submission to an estimate. Only that of a task or an array has `task_costs`."""
     if shown is None or not shown.priced or shown.raw.get("task_costs") is None:

@@ -37,6 +37,7 @@ const READS: &[&str] = &[
     "/v1/tasks:estimate",
     "/v1/bookings:estimate",
     "/v1/services:estimate",
+    "/v1/datasets/{dataset}/versions:estimate",
     "/v1/volumes:estimate",
     "/v1/volumes/{volume}/snapshots:estimate",
     "/v1/workspaces:estimate",

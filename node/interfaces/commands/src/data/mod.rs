@@ -1,13 +1,14 @@
 //! `data`: a project's datasets.
 
 mod cache;
+mod copies;
 mod delete;
 mod restrictions;
 
 use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, Output, bytes, column, wide};
-use crate::task::files::{Checkout, download_folder, progress, repairing, upload_folder};
+use crate::task::files::{Checkout, download_folder, prepare_folder, progress, repairing};
 use crate::{Context, ListArgs, Reply, spending};
 use clap::{Args, Subcommand};
 use cpi::task::job::DatasetRef;
@@ -58,6 +59,8 @@ const DETAILS: &[Column] = &[
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
     /// Uploads a folder or a file as the next version of a dataset. Only what the node lacks is sent.
+    ///
+    /// Another region gets a second copy, whose price is shown first.
     #[command(after_help = "Examples:\n  causeway data put corpus ./corpus\n  \
         causeway data put records ./export --residency CN-LN --classification internal")]
     Put(PutArgs),
@@ -104,6 +107,9 @@ pub enum DataCommand {
         #[arg(long, conflicts_with = "detach")]
         dry_run: bool,
     },
+    /// Shows the price of a second copy for versions that have only one, and confirms it.
+    #[command(after_help = "Examples:\n  causeway data protect\n  causeway data protect corpus@3 --yes")]
+    Protect(copies::ProtectArgs),
     /// Deletes datasets, single versions, or one region's copies.
     #[command(after_help = "Examples:\n  causeway data delete corpus@2 scratch\n  \
         causeway data delete corpus@3 --from dalian")]
@@ -155,7 +161,7 @@ pub struct PutArgs {
     name: DatasetRef,
     /// The folder or file. With `task:TASK/OUTPUT`, an output of an ended task, which is not transferred.
     source: PathBuf,
-    /// Keep it in this many regions; others than this one may charge. Default: as the task or the previous version, or 1.
+    /// Keep it in this many regions; others than this one may charge. Default: as the task or the previous version, or 2.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=3))]
     copies: Option<u8>,
     #[command(flatten)]
@@ -163,6 +169,9 @@ pub struct PutArgs {
     /// Send the targets of links that leave the folder.
     #[arg(long)]
     follow_links: bool,
+    /// Only show what its copies would cost.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Arguments of `data register`.
@@ -208,17 +217,25 @@ fn path(dataset: &impl ToString) -> String {
 pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliError> {
     let (client, output) = (context.client()?, &context.output);
     match command {
-        DataCommand::Put(PutArgs { name, source, copies, restrictions, follow_links }) => {
+        DataCommand::Put(PutArgs { name, source, copies, restrictions, follow_links, dry_run }) => {
             let mut new = restrictions.request();
             new.copies = copies;
             new.from = source.to_str().filter(|text| text.starts_with("task:") && !source.exists()).map(str::to_owned);
-            if new.from.is_some() {
-                return add(&client, output, &name, &new).await.map(|()| Exit::Ok);
+
+            let mut folder = None;
+            if new.from.is_none() {
+                let check = Extra { query: vec![("dry_run", Some("true".to_owned()))], ..Extra::json(&new) };
+                client.call(Method::PUT, &path(&name), check).await?;
+                folder = Some(prepare_folder(&client, output, &source, follow_links, &mut new).await?);
             }
 
-            let dry_run = Extra { query: vec![("dry_run", Some("true".to_owned()))], ..Extra::json(&new) };
-            client.call(Method::PUT, &path(&name), dry_run).await?;
-            upload_folder(&client, output, &source, follow_links, &mut new).await?;
+            copies::quote_upload(&client, output, &name, &mut new, dry_run).await?;
+            if dry_run {
+                return Ok(Exit::Ok);
+            }
+            if let Some(folder) = folder {
+                folder.upload(&client, output).await?;
+            }
             add(&client, output, &name, &new).await?;
         }
         DataCommand::Register(RegisterArgs { name, folder, pools, restrictions }) => {
@@ -240,9 +257,16 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
         DataCommand::Show { dataset } => {
             let view = client.get_as::<DatasetView>(&path(&dataset), Vec::new()).await?;
             output.one(&view.json, DETAILS, "reference")?;
+            if matches!(output.format, Format::Table | Format::Wide) {
+                copies::show_one_copy(output, &view);
+            }
             for charge in view.charges.iter().filter(|_| matches!(output.format, Format::Table | Format::Wide)) {
                 let day = crate::money::amount(i128::from(charge.price_hour_micro) * 24, &charge.currency);
-                output.say(format!("the copy in {} costs {day} a day", charge.region));
+                output.say(format!(
+                    "the copy in {} costs {day} a day, for {}",
+                    charge.region,
+                    bytes(charge.size_bytes)
+                ));
             }
             for copy in view.copying.iter().filter(|_| matches!(output.format, Format::Table | Format::Wide)) {
                 let state =
@@ -269,6 +293,7 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
                 view.reference
             ));
         }
+        DataCommand::Protect(arguments) => arguments.run(&client, output).await?,
         DataCommand::Delete(arguments) => arguments.run(context, &client).await?,
         DataCommand::Cache(arguments) => arguments.run(&client, output).await?,
     }
@@ -284,6 +309,7 @@ async fn add(client: &Client, output: &Output, name: &DatasetRef, new: &NewDatas
         Some(_) => output.say(format!("nothing has changed since {}", view.reference)),
         None => {}
     }
+    copies::show_one_copy(output, &view);
     output.say(format!("a task reads it with `inputs: [data:{}]`", view.name));
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The part of a task's repair that needs no agreement between custodians: fetches the files that [`super::copies`]
 //! assigns to this node, if they never arrived or were lost.
 
-use super::copies::{inputs_to_copy, results_to_copy};
+use super::copies::{inputs_to_copy, results_to_copy, uploaded_inputs};
 use super::results::{fetch_each, sources};
 use super::{ResultFetcher, TaskReadModel};
 use crate::copies::{Outcome, RepairError, Repairer, Subject};
@@ -89,7 +89,8 @@ impl CopyRepair {
             (!custody.closed || custody.origin == self.me) && custody.seats().any(|member| member != self.me);
         let record = if needs_inputs { self.tasks.records().task(custody.task)? } else { None };
         let inputs = record.and_then(|record| {
-            let files = inputs_to_copy(&record).filter(|files| !files.is_empty())?;
+            let files = if custody.origin == self.me { uploaded_inputs(&record) } else { inputs_to_copy(&record) };
+            let files = files.filter(|files| !files.is_empty())?;
             Some(Needed { files, folders: read_document(&record.document).ok()?.job.folders })
         });
         let mut needed = inputs.unwrap_or_default();

@@ -3,7 +3,7 @@
 use super::environments::submission_time;
 use super::outputs::{file_view, missing, outputs_view};
 use crate::negotiation::TaskEntry;
-use crate::negotiation::copies::inputs_to_copy;
+use crate::negotiation::copies::{has_large_inputs, uploaded_inputs};
 use adapter_files::log::is_stream;
 use consensus_core::negotiation::{Actor, EndedRun, EventKind, TaskEvent, TaskState, read_document};
 use cpi::ids::MemberId;
@@ -34,14 +34,16 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
     // A result is shown once enough custodians hold its digest.
     let end = custody.end.as_ref().filter(|_| summary.state.is_ended());
     let outcome = end.and_then(|end| end.outcome.as_ref());
-    // Any custodian may adopt the task, so all need a copy. The origin receives every confirmation; other nodes know
-    // only their own copy.
+    // All custodians copy small inputs. The origin receives every confirmation; other nodes know only their own copy.
+    let is_large = has_large_inputs(record);
     let is_copied = match me == custody.origin {
+        _ if is_large => task.copies.iter().any(|member| *member != custody.origin),
         true => custody.custodians.iter().all(|member| *member == me || task.copies.contains(member)),
         false => task.copies.contains(&me),
     };
-    let inputs = match inputs_to_copy(record) {
+    let inputs = match uploaded_inputs(record) {
         Some(files) if files.is_empty() => "none",
+        Some(_) if is_large && !crate::copies::wants_second_copy(&record.document) => "origin_only",
         Some(_) if custody.custodians.len() > 1 && is_copied => "copied",
         Some(_) if custody.custodians.len() > 1 => "unconfirmed",
         _ => "origin_only",

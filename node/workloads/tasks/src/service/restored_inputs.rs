@@ -1,5 +1,5 @@
 //! After a restore, fetches the inputs of running tasks back from their providers. No custodian has those of a service's
-//! replica or large ones, and the next run needs them.
+//! replica or of another `local` task, and the next run needs them.
 
 use super::TaskService;
 use super::inputs::{InputArtifact, named_inputs};

@@ -24,6 +24,7 @@ import { isBuildName, PartsSwitch, useHidesParts, visiblePage } from '../parts';
 import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
 import { taskPath } from '../task';
 import { Cache } from './Cache';
+import { OneCopy, ProtectDataset } from './Copies';
 import { UploadDataset } from './UploadDataset';
 
 type Dataset = Schema['DatasetView'];
@@ -71,6 +72,7 @@ function Places({ dataset }: { dataset: Dataset }): ReactNode {
     <>
       {dataset.stored_in.join(', ')}
       {dataset.lost_in?.length ? <div className="muted">{t.lost(dataset.lost_in.join(', '))}</div> : null}
+      <OneCopy why={dataset.one_copy} />
       {dataset.copying.map(({ region, failed, done_bytes, detail }) => (
         <div key={region} className="muted">
           {failed ? t.failed(region) : `${t.copying(region)}, ${bytes(done_bytes)}`}
@@ -131,6 +133,7 @@ function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
   const copy = (region: string) => ({ headers, params: { path: { dataset, region } } });
   return (
     <>
+      {can('submit', project) && found.one_copy?.cause === 'unconfirmed' && <ProtectDataset dataset={found} />}
       {can('submit', project) && targets.length > 0 && (
         <DialogButton<{ region: string }, unknown>
           label={t.copy}

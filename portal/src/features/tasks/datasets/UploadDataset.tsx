@@ -1,9 +1,10 @@
 /** Uploads a folder as a new version of a dataset. */
 
 import { FolderOutlined } from '@ant-design/icons';
-import { Form, Input, Select } from 'antd';
+import { useQuery } from '@tanstack/react-query';
+import { Checkbox, Form, Input, Select } from 'antd';
 import { useEffect, useRef, useState, type ReactNode } from 'react';
-import { http } from '@/api/client';
+import { body, http, type Schema } from '@/api/client';
 import { uploadArtifact } from '@/api/upload';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -14,6 +15,10 @@ import { Meter } from '@/ui/Page';
 import { useMembers } from '../choices';
 import type { InProject } from '../ProjectList';
 import { packDataset } from '../submit/folder';
+import { CopyQuote, OneCopy } from './Copies';
+
+/** More than the headers of a file and of its folders take in the archive. */
+const ENTRY_BYTES = 4096;
 
 const t = texts({
   upload: ['Upload dataset', '上传数据集'],
@@ -32,6 +37,7 @@ const t = texts({
     'Everything that is computed from it stays there too. Empty: as its previous version, or anywhere.',
     '由其计算得到的数据也将留在该范围内。留空表示沿用上一版本，或不作限制。',
   ],
+  single: ['Keep only one copy', '只保留一个副本'],
   done: [(reference: string) => `Stored as ${reference}.`, (reference: string) => `已保存为 ${reference}。`],
   ignored: ['Left out:', '已排除：'],
 });
@@ -40,11 +46,13 @@ interface Values {
   name: string;
   files: File[];
   residency?: string[];
+  single?: boolean;
 }
 
 interface Stored {
   reference: string;
   ignored: string[];
+  oneCopy?: Schema['OneCopyView'] | null;
 }
 
 function folderName(files: File[]): string {
@@ -69,8 +77,34 @@ function FolderPicker(props: { id?: string; value?: File[]; onChange?: (files: F
   );
 }
 
+function settingsOf({ residency, single }: Partial<Values>): Schema['NewDataset'] {
+  return { residency: residency?.length ? residency : undefined, copies: single ? 1 : undefined };
+}
+
+function UploadQuote({ project }: InProject): ReactNode {
+  const name = Form.useWatch<string | undefined>('name')?.trim() ?? '';
+  const files = Form.useWatch<File[] | undefined>('files');
+  const residency = Form.useWatch<string[] | undefined>('residency');
+  const single = Form.useWatch<boolean | undefined>('single');
+
+  const size_bytes = files?.reduce((sum, file) => sum + file.size + ENTRY_BYTES, ENTRY_BYTES);
+  const request = {
+    headers: { 'X-Project': project },
+    params: { path: { dataset: name } },
+    body: { size_bytes, ...settingsOf({ residency }) },
+  };
+  const enabled = Boolean(name && files && !single);
+  const query = useQuery({
+    queryKey: ['dataset-upload-quote', project, name, request.body],
+    queryFn: () => body(http.POST('/v1/datasets/{dataset}/versions:estimate', request)),
+    enabled,
+  });
+  return enabled && <CopyQuote query={query} />;
+}
+
 /** `onClose` runs when the dialog closes. */
-function Fields({ share, onClose }: { share?: number; onClose: { current?: () => void } }): ReactNode {
+function Fields(props: InProject & { share?: number; onClose: { current?: () => void } }): ReactNode {
+  const { project, share, onClose } = props;
   useEffect(() => () => onClose.current?.(), [onClose]);
   const countries = [...new Set(useMembers().data?.map((member) => member.country))].sort();
   return (
@@ -84,15 +118,20 @@ function Fields({ share, onClose }: { share?: number; onClose: { current?: () =>
       <Form.Item name="residency" label={t.residency} extra={t.residencyHint}>
         <Select mode="tags" options={countries.map((value) => ({ value }))} />
       </Form.Item>
+      <Form.Item name="single" valuePropName="checked">
+        <Checkbox>{t.single}</Checkbox>
+      </Form.Item>
+      <UploadQuote project={project} />
       {share !== undefined && <Meter share={share} label={t.upload} />}
     </>
   );
 }
 
-function outcome({ reference, ignored }: Stored): ReactNode {
+function outcome({ reference, ignored, oneCopy }: Stored): ReactNode {
   return (
     <div className="stack dialog">
       <div>{t.done(reference)}</div>
+      <OneCopy why={oneCopy} />
       {ignored.length > 0 && (
         <small className="muted error-detail">
           {t.ignored} {ignored.join(', ')}
@@ -106,7 +145,7 @@ export function UploadDataset({ project }: InProject): ReactNode {
   const [share, setShare] = useState<number>();
   const abort = useRef<() => void>(undefined);
 
-  const upload = async ({ name, files, residency }: Values): Promise<Stored> => {
+  const upload = async ({ name, files, ...settings }: Values): Promise<Stored> => {
     const stop = new AbortController();
     abort.current = () => stop.abort();
 
@@ -117,14 +156,14 @@ export function UploadDataset({ project }: InProject): ReactNode {
     const { data } = await http.PUT('/v1/datasets/{dataset}', {
       headers: { 'X-Project': project },
       params: { path: { dataset: name.trim() } },
-      body: { digest, size_bytes, files: count, residency: residency?.length ? residency : undefined },
+      body: { digest, size_bytes, files: count, ...settingsOf(settings) },
     });
-    return { reference: data?.reference ?? name, ignored };
+    return { reference: data?.reference ?? name, ignored, oneCopy: data?.one_copy };
   };
 
   return (
     <DialogButton label={t.upload} title={t.upload} description={t.effect} onSubmit={upload} result={outcome}>
-      <Fields share={share} onClose={abort} />
+      <Fields project={project} share={share} onClose={abort} />
     </DialogButton>
   );
 }

@@ -67,14 +67,14 @@ fn entries_of(source: &Path, follows_links: bool, output: &Output) -> Result<Vec
     Ok(listing.scan.entries)
 }
 
-/// Uploads the parts of `source` that the node lacks, and describes them in `new`.
-pub(crate) async fn upload_folder(
+/// Splits `source` into parts, and describes them in `new`. The result uploads those that the node lacks.
+pub(crate) async fn prepare_folder(
     client: &Client,
     output: &Output,
     source: &Path,
     follows_links: bool,
     new: &mut NewDataset,
-) -> Result<(), CliError> {
+) -> Result<PreparedFolder, CliError> {
     let mut entries = entries_of(source, follows_links, output)?;
     use_slashes(&mut entries);
     let files = entries.iter().filter(|entry| matches!(entry.kind, EntryKind::File(_))).count();
@@ -94,7 +94,16 @@ pub(crate) async fn upload_folder(
     inputs.parts = parts;
     inputs.parts.push(manifest);
     new.digest = Some(inputs.rename(client).await.get(&digest).unwrap_or(&digest).to_string());
-    inputs.upload(client, output).await
+    Ok(PreparedFolder(inputs))
+}
+
+/// The parts of a dataset, before their upload.
+pub(crate) struct PreparedFolder(Inputs);
+
+impl PreparedFolder {
+    pub async fn upload(self, client: &Client, output: &Output) -> Result<(), CliError> {
+        self.0.upload(client, output).await
+    }
 }
 
 /// Downloads the manifest `digest`. An archive in its place is its own only part.
