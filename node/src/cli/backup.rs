@@ -6,17 +6,19 @@ use anyhow::Context as _;
 use clap::Args;
 use node_api::node_file::NodeFile;
 use node_backup::{
-    Backup, BackupError, CheckpointView, LastBackup, Manifest, Sources, Summary, create_file, has_engine,
+    Backup, BackupError, CheckpointView, Contents, LastBackup, Manifest, RestoreOptions, Selection, Sources, Summary,
+    create_file, has_engine,
 };
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
 use node_cli::{Context, Reply};
-use node_config::Config;
+use node_config::{BackupArtifacts, Config, ConfigInput};
 use node_storage::folder::DataFolder;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{BufReader, BufWriter, IsTerminal as _, Read, Write as _};
 use std::path::{Path, PathBuf};
+use tokio_util::sync::CancellationToken;
 
 const COLUMNS: &[Column] = &[
     column("FILE", "file", Kind::Text),
@@ -34,20 +36,35 @@ const COLUMNS: &[Column] = &[
 /// Arguments of `backup`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  causeway backup /backup/shenzhen.tar\n  \
-    causeway backup /backup/shenzhen.tar --artifacts --config /etc/causeway/node.toml\n\n\
-    The file contains the node's private keys. Keep it secret.")]
+    causeway backup /backup/shenzhen.tar --config /etc/causeway/node.toml\n\n\
+    It takes the region's records, and the datasets, tasks' files and volumes that have no other copy. If those do not\n\
+    fit, it writes the rest to NAME.incomplete.tar, and exits with 1. The file contains the node's private keys. Keep it secret.")]
 pub struct BackupArgs {
     /// The file to write, or `-` for standard output. An earlier backup there is replaced once the new one is complete.
     file: PathBuf,
-    /// Includes tasks' inputs, outputs and logs. Always on with a storage engine, whose chunks are not copied.
+    /// Also takes the checkpoints of running tasks, caches, and the datasets that another region has too.
     #[arg(long)]
     artifacts: bool,
+    /// Leaves out datasets, tasks' files and volumes, even if they have no other copy. With a storage engine, it takes
+    /// what is needed to read the chunks there.
+    #[arg(long, conflicts_with = "artifacts")]
+    no_artifacts: bool,
     /// The node's configuration file, which is saved as it is. Needed if the node is stopped.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Overrides a value from the file or environment; may be repeated.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE", requires = "config")]
     set: Vec<String>,
+}
+
+impl BackupArgs {
+    fn artifacts(&self) -> BackupArtifacts {
+        match (self.artifacts, self.no_artifacts) {
+            (true, _) => BackupArtifacts::All,
+            (_, true) => BackupArtifacts::None,
+            _ => BackupArtifacts::Auto,
+        }
+    }
 }
 
 /// Arguments of `restore`.
@@ -79,6 +96,10 @@ pub struct RestoreArgs {
     /// Keeps the backup's accounts, datasets and other objects, although other members have newer ones: undoes deletions.
     #[arg(long, conflicts_with_all = ["check", "status"])]
     rewind: bool,
+    /// Restores the rest if a volume cannot be written, or files in the folder `REGION.chunks` of a scheduled backup are
+    /// missing or damaged.
+    #[arg(long, conflicts_with_all = ["check", "status", "drill"])]
+    allow_missing: bool,
     /// Shows what the running node has recovered from the other members since its restore.
     #[arg(long, conflicts_with_all = ["file", "config", "set", "check"])]
     pub(super) status: bool,
@@ -89,6 +110,13 @@ pub(super) fn failed(error: BackupError) -> CliError {
         BackupError::Folder(error) => return folder(error),
         BackupError::Occupied(_) | BackupError::OtherRegion { .. } => Exit::Conflict,
         BackupError::NotABackup => Exit::Usage,
+        BackupError::SharedFile { .. } => {
+            let message = format!(
+                "{}. A scheduled backup needs the folder REGION.chunks next to it; --allow-missing restores the rest",
+                CliError::failed(Exit::Failed, &error)
+            );
+            return CliError::Failed { message, exit: Exit::Failed };
+        }
         _ => Exit::Failed,
     };
     CliError::failed(exit, &error)
@@ -105,6 +133,18 @@ pub(super) fn open_input(file: &Path) -> Result<Box<dyn Read>, CliError> {
 
     let opened = File::open(file).map_err(|error| CliError::NotFound(format!("{}: {error}", file.display())))?;
     Ok(Box::new(BufReader::new(opened)))
+}
+
+/// Reads the beginning of a backup.
+pub(super) fn open<R: Read>(input: R, file: &Path) -> Result<Backup<R>, CliError> {
+    let backup = Backup::open(input).map_err(failed)?;
+    Ok(if is_standard_stream(file) { backup } else { backup.stored_at(file) })
+}
+
+fn warn_of_missing(contents: &Contents, context: &Context) {
+    for cause in contents.gaps.iter().chain(&contents.warnings) {
+        context.output.say(format!("warning: the backup lacks some of users' files: {cause}"));
+    }
 }
 
 fn parent_of(file: &Path) -> &Path {
@@ -131,13 +171,24 @@ pub async fn backup(arguments: BackupArgs, context: &Context) -> Result<Exit, Cl
             }
         }
     };
-    let mut row = row(&arguments.file, &summary.manifest);
+    let file = summary.file.as_ref().unwrap_or(&arguments.file);
+    let mut row = row(file, &summary.manifest);
     (row["files"], row["size_bytes"]) = (json!(summary.files), json!(summary.bytes));
     if !is_standard_stream(&arguments.file) {
         context.output.one(&row, COLUMNS, "file")?;
     }
     context.output.say("the backup contains this node's private keys: keep it secret, and off this machine");
-    Ok(Exit::Ok)
+
+    let Some(gap) = summary.contents.gaps.first() else {
+        warn_of_missing(&summary.contents, context);
+        return Ok(Exit::Ok);
+    };
+    let message = format!(
+        "the backup is incomplete: {gap}. The region's records and keys are in {}, but some datasets, tasks' files or \
+         volumes are not. Remove the cause and back up again; --no-artifacts leaves those out on purpose",
+        file.display()
+    );
+    Err(CliError::Failed { message, exit: Exit::Failed })
 }
 
 /// Refuses to write to a terminal, or over anything but an earlier backup.
@@ -167,7 +218,8 @@ async fn online(arguments: &BackupArgs, context: &Context) -> Result<Summary, Cl
     };
     let checkpoint: Reply<CheckpointView> = context.client()?.post_as("/v1/checkpoints", &json!({})).await?;
     let checkpoint = Path::new(&checkpoint.path);
-    let artifacts = arguments.artifacts || has_engine(&node.data_dir);
+    let effective = ConfigInput { file: Some(checkpoint.join("node.toml")), ..ConfigInput::default() };
+    let effective = node_config::load_from(&effective)?.config;
     let sources = Sources {
         data_dir: node.data_dir,
         config: arguments.config.clone().unwrap_or_else(|| checkpoint.join("node.toml")),
@@ -175,7 +227,11 @@ async fn online(arguments: &BackupArgs, context: &Context) -> Result<Summary, Cl
         registry: checkpoint.join("registry"),
         vault: node.vault,
         vault_key: node.vault_key,
-        artifacts,
+        storage: effective.storage,
+        free_bytes_min: effective.data.free_bytes_min,
+        artifacts: arguments.artifacts(),
+        selection: Selection::load(checkpoint),
+        stop: CancellationToken::new(),
     };
     if !checkpoint.starts_with(&sources.data_dir) {
         return Err(elsewhere(format!("the node's checkpoint {} is not in its data folder", checkpoint.display())));
@@ -206,15 +262,19 @@ fn offline(arguments: &BackupArgs, file: &Path, config: &Config, context: &Conte
         registry: state_in(&config.data.dir)?,
         vault,
         vault_key,
-        artifacts: arguments.artifacts || has_engine(&config.data.dir),
+        storage: config.storage.clone(),
+        free_bytes_min: config.data.free_bytes_min,
+        artifacts: arguments.artifacts(),
+        selection: Selection::default(),
+        stop: CancellationToken::new(),
     };
     write_and_note(&sources, &arguments.file, context)
 }
 
 fn write_and_note(sources: &Sources, file: &Path, context: &Context) -> Result<Summary, CliError> {
     let summary = write(sources, file)?;
-    if let Err(error) = LastBackup::store(sources, &summary, Some(file).filter(|file| !is_standard_stream(file))) {
-        context.output.say(format!("warning: the backup is complete, but the node will not know of it: {error}"));
+    if let Err(error) = LastBackup::store(sources, &summary) {
+        context.output.say(format!("warning: the backup was written, but the node will not know of it: {error}"));
     }
     Ok(summary)
 }
@@ -298,12 +358,13 @@ async fn warn_of_lost_datasets(context: &Context) -> Result<(), CliError> {
 /// Restores a backup, or only verifies it.
 pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliError> {
     let file = arguments.file.as_ref().ok_or_else(|| CliError::usage("name the backup to restore"))?;
-    let backup = Backup::open(open_input(file)?).map_err(failed)?;
+    let backup = open(open_input(file)?, file)?;
     let mut row = row(file, &backup.manifest);
     let Some(config_file) = arguments.config.as_ref().filter(|_| !arguments.check) else {
-        backup.verify().map_err(failed)?;
+        let contents = backup.verify().map_err(failed)?;
         context.output.one(&row, COLUMNS, "region")?;
-        context.output.say("the backup is complete and its checksum matches");
+        context.output.say("the backup was read to its end, and its checksum matches");
+        warn_of_missing(&contents, context);
         return Ok(Exit::Ok);
     };
     // The backup's configuration gets its final name only after the checksum has been verified.
@@ -325,7 +386,9 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
         ));
     }
 
-    let restored = backup.rewinding(arguments.rewind).restore(&config).map_err(failed)?;
+    let options =
+        RestoreOptions { is_rewinding: arguments.rewind, allows_missing: arguments.allow_missing, is_drill: false };
+    let restored = backup.restore(&config, options).map_err(failed)?;
     if let Some(partial) = from_backup {
         let owner = config.data.dir.metadata().with_context(cannot_write)?;
         std::os::unix::fs::fchown(partial.as_file(), Some(std::os::unix::fs::MetadataExt::uid(&owner)), None)
@@ -343,6 +406,11 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
 
     row["data_dir"] = json!(config.data.dir);
     context.output.one(&row, COLUMNS, "region")?;
+    warn_of_missing(&restored.contents, context);
+    for id in &restored.kept_volumes {
+        context.output.say(format!("volume {id} is still on this machine, and was left as it is"));
+    }
+
     let overrides: String = arguments.set.iter().map(|value| format!(" --set {value}")).collect();
     let options = format!("--config {}{overrides}", config_file.display());
     let recover = format!("run `causeway registry recover {options}` before you start the node");
@@ -356,7 +424,7 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
         )),
         _ => {}
     }
-    if has_engine(&config.data.dir) || !config.storage.url.is_empty() {
+    if has_engine(&config.data.dir, &config.storage) {
         context.output.say(
             "this region has a storage engine. The node will read and write there at once, but delete nothing until you \
              run `causeway storage claim`",

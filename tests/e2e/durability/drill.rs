@@ -62,8 +62,11 @@ async fn a_drill_reads_the_engine_changes_nothing_and_names_what_is_lost() {
     let has_moved = || !chunks_in(&engine).is_empty() && files_below(&data_dir.join("artifacts/objects")).is_empty();
     ring.wait_until("the chunks in the engine", || std::future::ready(has_moved())).await;
 
-    // An engine implies `--artifacts`.
-    let file = back_up(&ring, 0, &[]);
+    let with_chunks = ring.folder().join("with-chunks.tar");
+    std::fs::rename(back_up(&ring, 0, &[]), &with_chunks).unwrap();
+
+    // This one has the lists of the chunks, and relies on the engine.
+    let file = back_up(&ring, 0, &["--no-artifacts"]);
     let (exit, report, messages) = drill(&ring, &file);
     assert_eq!(exit, 0, "{report} {messages}");
     assert_eq!([&report["dataset_versions"], &report["secrets"]], [&json!(1), &json!(1)], "{report}");
@@ -78,10 +81,12 @@ async fn a_drill_reads_the_engine_changes_nothing_and_names_what_is_lost() {
     assert_eq!((exit, &report["findings"][0]["state"]), (1, &json!("lost")), "{report} {messages}");
     assert!(messages.contains("dataset corpus@1 is lost"), "{messages}");
     assert!(before == [contents(&engine), contents(&data_dir)], "the drill has changed a file");
+    assert_eq!(drill(&ring, &with_chunks).0, 0);
 
     std::fs::rename(&engine, mount.path().join("unmounted")).unwrap();
     let (exit, report, messages) = drill(&ring, &file);
     assert_eq!((exit, &report["findings"][0]["state"]), (1, &json!("unavailable")), "{report} {messages}");
+    assert_eq!(drill(&ring, &with_chunks).0, 0);
     assert!(!engine.exists());
 
     let bytes = std::fs::read(&file).unwrap();

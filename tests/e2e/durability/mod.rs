@@ -8,6 +8,7 @@ mod damage;
 mod disk;
 mod drill;
 mod flaws;
+mod only_copies;
 mod outages;
 mod recovery;
 mod standby;

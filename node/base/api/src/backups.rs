@@ -9,15 +9,27 @@ pub const RESTORED_PROJECT: &str = "_restored";
 /// What a restore of this region could draw on today.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupStatus {
-    /// The newest complete backup, scheduled or not.
+    /// The newest backup, scheduled or not.
     pub last: Option<BackupView>,
     /// Whether that is older than `backup.alert_after_s`.
     pub is_old: bool,
     /// Whether keys or members have changed so that it cannot be restored as it is.
     pub is_outdated: bool,
+    /// Whether it is no longer where it was written.
+    #[serde(default)]
+    pub is_missing: bool,
+    /// The stored files of datasets and tasks that it lacks, although no other region is known to have them.
+    #[serde(default)]
+    pub unsaved_files: u64,
+    /// Their size.
+    #[serde(default)]
+    pub unsaved_bytes: u64,
+    /// The ids of the volumes whose files are in the data folder.
+    #[serde(default)]
+    pub local_volumes: Vec<String>,
     /// The seconds between scheduled backups. Absent without a schedule.
     pub every_s: Option<u64>,
-    /// Why the last scheduled backup failed, until one succeeds.
+    /// Why the last scheduled backup failed or is incomplete, until one succeeds.
     pub error: Option<String>,
     /// The regions that have the current encrypted copy of this region's objects.
     pub escrow_regions: Vec<String>,
@@ -25,7 +37,7 @@ pub struct BackupStatus {
     pub escrow_error: Option<String>,
 }
 
-/// A complete backup.
+/// A backup that was written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupView {
     /// When it began.
@@ -37,6 +49,15 @@ pub struct BackupView {
     pub size_bytes: u64,
     /// Whether it includes tasks' files and the contents of datasets.
     pub artifacts: bool,
+    /// The ids of the volumes that it has.
+    #[serde(default)]
+    pub volumes: Vec<String>,
+    /// Why it lacks files that another attempt could take.
+    #[serde(default)]
+    pub gaps: Vec<String>,
+    /// What else it lacks, such as files that are damaged.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// Whether it was written to the file system of the data folder.
     pub is_on_data_disk: bool,
 }

@@ -3,6 +3,7 @@
 use crate::section::section;
 use crate::validate::Check;
 use std::path::{Path, PathBuf};
+use toml::Value;
 
 section! {
     /// Scheduled backups, and what other members keep for a restore. See docs/operate/backup.md.
@@ -13,12 +14,48 @@ section! {
         pub every_s: u64 = 21_600,
         /// How many scheduled backups are kept, 1 to 10000.
         pub keep: u32 = 28,
-        /// Whether they include tasks' files and the contents of datasets.
-        pub artifacts: bool = false,
+        /// Which datasets, tasks' files and volumes they take. "auto": whatever has no other copy. true: all. false: none.
+        pub artifacts: BackupArtifacts = BackupArtifacts::Auto,
         /// Age in seconds at which the newest backup raises an alert. 0: twice `every_s`, or 8 days without a schedule.
         pub alert_after_s: u64 = 0,
         /// Whether two members in this region's country keep an encrypted copy of its objects, for a restore.
         pub escrow: bool = true,
+    }
+}
+
+/// Which of users' files a backup takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(try_from = "Value", into = "Value")]
+pub enum BackupArtifacts {
+    /// Whatever has no other copy, except the checkpoints of running tasks.
+    Auto,
+    /// Also those checkpoints, caches, and what other regions have too.
+    All,
+    /// Only what is needed to read the chunks in a storage engine.
+    None,
+}
+
+impl TryFrom<Value> for BackupArtifacts {
+    type Error = String;
+
+    /// A variable or a flag gives `true` and `false` as text.
+    fn try_from(value: Value) -> Result<Self, String> {
+        match value.as_str().map_or_else(|| value.to_string(), str::to_owned).as_str() {
+            "auto" => Ok(Self::Auto),
+            "true" => Ok(Self::All),
+            "false" => Ok(Self::None),
+            _ => Err(format!("expected \"auto\", true or false, found {value}")),
+        }
+    }
+}
+
+impl From<BackupArtifacts> for Value {
+    fn from(artifacts: BackupArtifacts) -> Self {
+        match artifacts {
+            BackupArtifacts::Auto => "auto".into(),
+            BackupArtifacts::All => true.into(),
+            BackupArtifacts::None => false.into(),
+        }
     }
 }
 

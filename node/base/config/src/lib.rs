@@ -55,7 +55,7 @@ pub use self::adapters::{
 };
 pub use adapter_machine::Network;
 pub use audit::AuditSection;
-pub use backup::BackupSection;
+pub use backup::{BackupArtifacts, BackupSection};
 pub use billing::BillingSection;
 pub use bookings::BookingsSection;
 pub use config::Config;

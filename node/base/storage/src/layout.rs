@@ -11,9 +11,11 @@ use consensus_store::Table;
 pub enum Backup {
     /// Every backup has it.
     Always,
-    /// Only a backup with `--artifacts` has it.
+    /// A backup has it if it takes users' files, as it does by default.
     WithArtifacts,
-    /// A backup has a consistent copy in place of the files.
+    /// Only a backup with `--artifacts` has it.
+    OnRequest,
+    /// A backup has a consistent copy or a selection, in place of the files.
     Separately,
     /// The node recreates it, or it belongs to one machine.
     Never,
@@ -52,6 +54,9 @@ const fn entry(path: &'static str, backup: Backup, mirror: Mirror) -> Entry {
 /// Present from a restore until the node owns its storage engine.
 pub const RESTORED_MARKER: &str = "artifacts/restored";
 
+/// The lasting volumes and homes on the node's own machine.
+pub const VOLUMES_FOLDER: &str = "runs/volumes";
+
 /// A file that the operator has put into the data folder, such as a certificate.
 const UNDECLARED: Entry = entry("", Backup::Always, Mirror::Never);
 
@@ -61,7 +66,7 @@ const ENTRIES: &[Entry] = &[
     entry("audit.*", Backup::Always, Mirror::Appended),
     entry("clock.json", Backup::Never, Mirror::Rewritten),
     entry("keys", Backup::Always, Mirror::Rewritten),
-    entry("last-backup.json", Backup::Never, Mirror::Rewritten),
+    entry("last-backup.*", Backup::Never, Mirror::Rewritten),
     entry("membership.json", Backup::Always, Mirror::Rewritten),
     entry("records", Backup::Separately, Mirror::Separately),
     entry("registry", Backup::Separately, Mirror::Separately),
@@ -75,18 +80,21 @@ const ENTRIES: &[Entry] = &[
     entry("artifacts/damage", Backup::WithArtifacts, Mirror::Rewritten),
     entry("artifacts/engines.json", Backup::Always, Mirror::Rewritten),
     entry("artifacts/inputs", Backup::Never, Mirror::Background),
+    entry("artifacts/objects", Backup::Separately, Mirror::Appended),
     entry("artifacts/ownership.json", Backup::Never, Mirror::Rewritten),
     entry("artifacts/partial", Backup::Never, Mirror::Background),
     entry("artifacts/pins", Backup::WithArtifacts, Mirror::Rewritten),
     entry(RESTORED_MARKER, Backup::Never, Mirror::Rewritten),
+    entry("artifacts/sha256", Backup::Separately, Mirror::Appended),
     entry("artifacts/waiting", Backup::Never, Mirror::Background),
+    entry(VOLUMES_FOLDER, Backup::Separately, Mirror::Never),
     // Backends. A run's folder holds its state, and files in transit that are not encrypted.
     entry("plugins", Backup::Always, Mirror::Appended),
     entry("plugins/desk/*/checkpoint*", Backup::Never, Mirror::Appended),
     entry("plugins/desk/*/checkpoint-ranks.json", Backup::Always, Mirror::Appended),
-    entry("plugins/desk/*/output-*", Backup::WithArtifacts, Mirror::Appended),
+    entry("plugins/desk/*/output-*", Backup::OnRequest, Mirror::Appended),
     entry("plugins/desk/*/rank-*/checkpoint*", Backup::Never, Mirror::Appended),
-    entry("plugins/desk/*/rank-*/output-*", Backup::WithArtifacts, Mirror::Appended),
+    entry("plugins/desk/*/rank-*/output-*", Backup::OnRequest, Mirror::Appended),
     entry("plugins/files", Backup::Always, Mirror::Background),
     entry("plugins/files/*/*/*", Backup::Never, Mirror::Background),
     entry("plugins/files/*/*/checkpoint-interval", Backup::Always, Mirror::Background),
@@ -198,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_backup_reaches_every_folder_that_it_includes() {
-        for entry in ENTRIES.iter().filter(|entry| entry.backup != Backup::Never) {
+        for entry in ENTRIES.iter().filter(|entry| ![Backup::Never, Backup::Separately].contains(&entry.backup)) {
             let Some((parent, _)) = entry.path.rsplit_once('/') else { continue };
             assert!([Backup::Always, entry.backup].contains(&entry_of(parent).backup), "{}", entry.path);
         }

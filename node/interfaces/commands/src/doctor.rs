@@ -2,6 +2,7 @@
 
 mod bookings;
 mod chips;
+mod data_loss;
 mod governance;
 mod hosts;
 mod isolation;

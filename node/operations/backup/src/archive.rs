@@ -1,4 +1,4 @@
-//! The backup file: an uncompressed tar archive of regular files.
+//! The backup file: an uncompressed tar archive.
 //!
 //! ```text
 //! backup.json         the manifest; always first
@@ -6,26 +6,38 @@
 //! registry/           a snapshot of the registry
 //! vault, vault.key    wherever the configuration keeps them
 //! data/               the data folder
+//! engine/             chunks from the storage engine
+//! volumes/ID/N        the chunks of a volume, in order
+//! contents.json       what the backup has and lacks
 //! checksum            SHA-256 over the name, size and content of all entries before it; always last
 //! ```
+//!
+//! All entries are regular files, except in format 2: there an entry may be a link whose target is the key of a `shared`
+//! file.
 
 use crate::error::{BackupError, at};
 use adapter_files::store::Hasher;
+use cpi::ids::{ContentDigest, TaskId};
 use node_api::time::timestamp;
 use serde::{Deserialize, Serialize};
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 pub(crate) const FORMAT: u32 = 1;
+pub(crate) const SHARED_FORMAT: u32 = 2;
 pub(crate) const MANIFEST: &str = "backup.json";
 pub(crate) const CONFIG: &str = "node.toml";
 pub(crate) const REGISTRY: &str = "registry";
 pub(crate) const VAULT: &str = "vault";
 pub(crate) const VAULT_KEY: &str = "vault.key";
 pub(crate) const DATA: &str = "data";
+pub(crate) const ENGINE: &str = "engine";
+pub(crate) const VOLUMES: &str = "volumes";
+pub(crate) const CONTENTS: &str = "contents.json";
 const CHECKSUM: &str = "checksum";
 /// The most bytes of an entry that is read into memory.
 const SMALL_ENTRY_BYTES_MAX: u64 = 16 << 20;
@@ -46,8 +58,33 @@ pub struct Manifest {
     pub member: String,
     /// The last log index in the registry snapshot.
     pub applied_index: u64,
-    /// Whether tasks' inputs, outputs and logs are included.
+    /// Whether it has tasks' files and datasets.
     pub artifacts: bool,
+    /// Where the files that it shares with other backups were when it was written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_folder: Option<String>,
+    /// About what it needs on a disk, without volumes and the chunks of a storage engine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store_bytes: Option<u64>,
+}
+
+/// What is known about a backup only once it is written.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Contents {
+    /// The volumes that it has.
+    pub volumes: BTreeSet<TaskId>,
+    /// The pins of the datasets' versions that it leaves to other regions.
+    pub copied_datasets: BTreeSet<TaskId>,
+    /// Why it lacks files that another attempt could take.
+    pub gaps: Vec<String>,
+    /// What else it lacks, such as files that are damaged.
+    pub warnings: Vec<String>,
+}
+
+/// The room that a file takes in an archive.
+pub(crate) fn entry_bytes(size: u64) -> u64 {
+    BLOCK_BYTES + size.next_multiple_of(BLOCK_BYTES)
 }
 
 fn begin_entry(hash: &mut Hasher, name: &Path, size: u64) {
@@ -61,7 +98,7 @@ fn hex(hash: Hasher) -> String {
 }
 
 /// Copies and hashes exactly `size` bytes.
-fn copy(
+pub(crate) fn copy(
     from: &mut impl Read,
     to: &mut impl Write,
     size: u64,
@@ -97,7 +134,31 @@ impl<W: Write> Writer<W> {
         Self { out, hash: Hasher::default(), files: 0, bytes: 0 }
     }
 
-    fn add(
+    fn add_header(&mut self, mut header: tar::Header, name: &Path, size: u64, mode: u32) -> Result<(), BackupError> {
+        // Plain ustar names need no extension records, which a reader would have to buffer.
+        header.set_path(name).map_err(at(name))?;
+        header.set_size(size);
+        header.set_mode(mode);
+        header.set_mtime(timestamp().as_second().unsigned_abs());
+        header.set_cksum();
+        self.out.write_all(header.as_bytes()).map_err(BackupError::Write)
+    }
+
+    /// Adds an entry whose `size` bytes are in the shared file `key`.
+    pub fn add_reference(&mut self, name: &Path, key: &ContentDigest, size: u64) -> Result<(), BackupError> {
+        let mut header = tar::Header::new_ustar();
+        header.set_entry_type(tar::EntryType::Symlink);
+        header.set_link_name(key.hex()).map_err(at(name))?;
+        self.add_header(header, name, 0, 0o600)?;
+
+        begin_entry(&mut self.hash, name, 0);
+        self.hash.update(&key.0);
+        self.files += 1;
+        self.bytes += size;
+        Ok(())
+    }
+
+    pub fn add(
         &mut self,
         name: &Path,
         size: u64,
@@ -105,15 +166,10 @@ impl<W: Write> Writer<W> {
         mut content: impl Read,
         source: &Path,
     ) -> Result<(), BackupError> {
-        // Plain ustar names need no extension records, which a reader would have to buffer.
         let mut header = tar::Header::new_ustar();
-        header.set_path(name).map_err(at(source))?;
         header.set_entry_type(tar::EntryType::Regular);
-        header.set_size(size);
-        header.set_mode(mode);
-        header.set_mtime(timestamp().as_second().unsigned_abs());
-        header.set_cksum();
-        self.out.write_all(header.as_bytes()).map_err(BackupError::Write)?;
+        self.add_header(header, name, size, mode)?;
+
         begin_entry(&mut self.hash, name, size);
         copy(&mut content, &mut self.out, size, &mut self.hash, (at(source), BackupError::Write))?;
         self.out.write_all(&[0; BLOCK_BYTES as usize][..padding(size)]).map_err(BackupError::Write)?;
@@ -144,10 +200,17 @@ fn damaged(error: io::Error) -> BackupError {
 }
 
 /// The header of an entry.
-struct Entry {
-    name: PathBuf,
+pub(crate) struct Entry {
+    pub name: PathBuf,
     size: u64,
-    mode: u32,
+    pub mode: u32,
+    /// The key of the shared file that has its content.
+    pub shared: Option<ContentDigest>,
+}
+
+fn shared_key(header: &tar::Header) -> Option<ContentDigest> {
+    let target = header.link_name().ok()?.filter(|_| header.entry_type().is_symlink())?;
+    format!("sha256:{}", target.to_str()?).parse().ok()
 }
 
 /// Reads an archive in bounded memory.
@@ -166,7 +229,8 @@ impl<R: Read> Reader<R> {
         self.input.read_exact(header.as_mut_bytes()).map_err(damaged)?;
         let name = header.path().map_err(damaged)?.into_owned();
         let stays_inside = name.components().all(|part| matches!(part, Component::Normal(_)));
-        if !header.entry_type().is_file() || !stays_inside || name.as_os_str().is_empty() {
+        let shared = shared_key(&header);
+        if !(header.entry_type().is_file() || shared.is_some()) || !stays_inside || name.as_os_str().is_empty() {
             return Err(BackupError::Damaged(format!("it has the unexpected entry {name:?}")));
         }
         // The backup's checksum does not cover modes; this one does.
@@ -175,11 +239,15 @@ impl<R: Read> Reader<R> {
         if header.cksum().map_err(damaged)? != stored {
             return Err(BackupError::Damaged(format!("the header of {name:?} does not match its checksum")));
         }
-        Ok(Entry { name, size: header.entry_size().map_err(damaged)?, mode: header.mode().map_err(damaged)? })
+        Ok(Entry { name, size: header.entry_size().map_err(damaged)?, mode: header.mode().map_err(damaged)?, shared })
     }
 
-    fn content(&mut self, entry: &Entry, to: &mut impl Write, target: &Path) -> Result<(), BackupError> {
+    /// Reads what the archive itself has of `entry`.
+    pub fn content(&mut self, entry: &Entry, to: &mut impl Write, target: &Path) -> Result<(), BackupError> {
         begin_entry(&mut self.hash, &entry.name, entry.size);
+        if let Some(key) = &entry.shared {
+            self.hash.update(&key.0);
+        }
         copy(&mut self.input, to, entry.size, &mut self.hash, (damaged, at(target)))?;
         self.input.read_exact(&mut [0; BLOCK_BYTES as usize][..padding(entry.size)]).map_err(damaged)
     }
@@ -202,33 +270,46 @@ impl<R: Read> Reader<R> {
         self.small_content(&entry)
     }
 
-    /// Reads the remaining entries, into `folder` if there is one, and verifies the checksum.
-    pub fn unpack(mut self, folder: Option<&Path>) -> Result<(), BackupError> {
-        loop {
-            let entry = self.next()?;
-            if entry.name == Path::new(CHECKSUM) {
-                let expected = hex(self.hash.clone());
-                let matches = self.small_content(&entry)? == expected.as_bytes();
-                return matches
-                    .then_some(())
-                    .ok_or_else(|| BackupError::Damaged("its checksum does not match".to_owned()));
-            }
-            let Some(folder) = folder else {
-                self.content(&entry, &mut io::sink(), &entry.name)?;
-                continue;
-            };
-            let path = folder.join(&entry.name);
-            let parent = path.parent().unwrap_or(folder);
-            DirBuilder::new().recursive(true).mode(0o700).create(parent).map_err(at(parent))?;
-            let file = OpenOptions::new().write(true).create_new(true).mode(entry.mode & 0o755).open(&path);
-            self.content(&entry, &mut file.map_err(at(&path))?, &path)?;
+    /// Reads the entry [`CONTENTS`].
+    pub fn contents(&mut self, entry: &Entry) -> Result<Contents, BackupError> {
+        serde_json::from_slice(&self.small_content(entry)?).map_err(|error| BackupError::Damaged(error.to_string()))
+    }
+
+    /// The next entry, whose content the caller must read. At the end, verifies the checksum and returns `None`.
+    pub fn next_entry(&mut self) -> Result<Option<Entry>, BackupError> {
+        let entry = self.next()?;
+        if entry.name != Path::new(CHECKSUM) {
+            return Ok(Some(entry));
         }
+
+        let expected = hex(self.hash.clone());
+        let matches = self.small_content(&entry)? == expected.as_bytes();
+        matches.then_some(None).ok_or_else(|| BackupError::Damaged("its checksum does not match".to_owned()))
+    }
+}
+
+/// For a pass that skips entries, and so cannot verify the checksum.
+impl<R: Read + Seek> Reader<R> {
+    pub fn next_header(&mut self) -> Result<Option<Entry>, BackupError> {
+        self.next().map(|entry| Some(entry).filter(|entry| entry.name != Path::new(CHECKSUM)))
+    }
+
+    pub fn skip(&mut self, entry: &Entry) -> Result<(), BackupError> {
+        let length = entry.size.min(1 << 62).next_multiple_of(BLOCK_BYTES);
+        self.input.seek_relative(length.cast_signed()).map_err(damaged)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::unpack::Unpacker;
+
+    impl<R: Read> Reader<R> {
+        fn unpack(self, folder: Option<&Path>) -> Result<Contents, BackupError> {
+            Unpacker { folder, ..Unpacker::default() }.run(self)
+        }
+    }
 
     fn sample() -> Vec<u8> {
         let mut bytes = Vec::new();

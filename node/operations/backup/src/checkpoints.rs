@@ -2,10 +2,13 @@
 
 use crate::archive::{CONFIG, REGISTRY};
 use crate::error::{BackupError, at};
+use crate::selection::Selector;
 use consensus_raft::RegistryHandle;
 use consensus_store::Records;
 use node_api::time::system_ms;
+use node_artifacts::ArtifactStore;
 use node_config::Config;
+use node_mesh::MeshHandle;
 use node_storage::gate::{self, Action};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -23,7 +26,8 @@ const SNAPSHOT_ATTEMPTS: u32 = 5;
 /// A checkpoint on the node's machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct CheckpointView {
-    /// Its folder, which holds `records/`, `registry/` and the effective configuration. The caller removes it.
+    /// Its folder, which holds `records/`, `registry/`, the effective configuration and a list of what the backup can
+    /// leave out. The caller removes it.
     pub path: String,
 }
 
@@ -31,15 +35,21 @@ pub struct CheckpointView {
 #[derive(Clone)]
 pub struct Checkpoints {
     pub(crate) config: Arc<Config>,
-    records: Records,
+    pub(crate) selector: Selector,
     pub(crate) registry: RegistryHandle,
 }
 
 impl Checkpoints {
     /// Creates the service and removes the checkpoints of interrupted backups.
-    pub fn new(config: Config, records: Records, registry: RegistryHandle) -> Self {
+    pub fn new(
+        config: Config,
+        records: Records,
+        registry: RegistryHandle,
+        store: ArtifactStore,
+        mesh: MeshHandle,
+    ) -> Self {
         remove_old(&config.data.dir.join(FOLDER));
-        Self { config: Arc::new(config), records, registry }
+        Self { config: Arc::new(config), selector: Selector { records, store, mesh }, registry }
     }
 
     /// Takes a checkpoint. The node keeps serving meanwhile.
@@ -55,8 +65,12 @@ impl Checkpoints {
         remove_old(&parent);
         std::fs::create_dir_all(&parent).map_err(at(&parent))?;
         let folder = tempfile::Builder::new().prefix("backup-").tempdir_in(&parent).map_err(at(&parent))?;
-        // Records first: a pending registration that has left them is then in the registry's snapshot.
-        self.records.checkpoint(&folder.path().join("records"))?;
+
+        // The selection comes before the records, so that those list each copy on which it relies.
+        self.selector.select().0.store(folder.path())?;
+
+        // Records next: a pending registration that has left them is then in the registry's snapshot.
+        self.selector.records.checkpoint(&folder.path().join("records"))?;
         for attempt in 1.. {
             let snapshot = runtime.block_on(self.registry.snapshot());
             let (snapshot, _) = snapshot.map_err(|error| BackupError::Snapshot(error.to_string()))?;

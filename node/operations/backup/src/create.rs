@@ -1,25 +1,24 @@
-//! Selects the files of a backup and writes them.
+//! Plans a backup and writes it: the node's own files (`tree`), then `artifacts`, then `volumes`.
 
-use crate::archive::{CONFIG, DATA, FORMAT, MANIFEST, Manifest, REGISTRY, VAULT, VAULT_KEY, Writer};
+use crate::archive::{CONFIG, CONTENTS, Contents, FORMAT, MANIFEST, Manifest, SHARED_FORMAT, Writer};
+use crate::artifacts::{Artifacts, Elsewhere};
+use crate::engine::{EngineReader, has_engine};
 use crate::error::{BackupError, at};
+use crate::output::Output;
+use crate::selection::Selection;
+use crate::shared::SharedWriter;
+use crate::{tree, volumes};
 use consensus_registry::RegistryReader;
 use consensus_store::Checkpoint;
+use cpi::ids::{ContentDigest, TaskId};
 use node_api::time::timestamp;
-use node_http::audit::CHECKPOINT_FILE;
-use node_http::audit::reader::{LogFile, NUMBER_MAX, file_name};
+use node_config::{BackupArtifacts, StorageSection};
 use node_identity::Identity;
 use node_membership::join::Membership;
-use node_storage::layout::{Backup, entry_of};
-use std::fs::File;
-use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::io::Write;
+use std::path::PathBuf;
 use std::sync::Arc;
-
-/// The artifact store's chunks, below the data folder.
-const CHUNKS: &str = "artifacts/objects";
-/// The list of the engine's stores, below the data folder.
-const ENGINES: &str = "artifacts/engines.json";
+use tokio_util::sync::CancellationToken;
 
 /// Where a backup is read from.
 #[derive(Debug, Clone)]
@@ -36,8 +35,16 @@ pub struct Sources {
     pub vault: PathBuf,
     /// The vault's key; it need not exist.
     pub vault_key: PathBuf,
-    /// Whether to include tasks' inputs, outputs and logs.
-    pub artifacts: bool,
+    /// The storage engine.
+    pub storage: StorageSection,
+    /// What must stay free if the backup goes to the data folder's disk.
+    pub free_bytes_min: u64,
+    /// Which of users' files to take.
+    pub artifacts: BackupArtifacts,
+    /// What [`BackupArtifacts::Auto`] leaves out.
+    pub selection: Selection,
+    /// Ends the backup early.
+    pub stop: CancellationToken,
 }
 
 /// A backup that was written.
@@ -45,79 +52,146 @@ pub struct Sources {
 pub struct Summary {
     /// The backup's manifest.
     pub manifest: Manifest,
+    /// What it has and lacks.
+    pub contents: Contents,
+    /// Its file, unless it went to a stream.
+    pub file: Option<PathBuf>,
     /// The number of files in it.
     pub files: u64,
-    /// Their total size.
+    /// Their total size, with those that it shares.
     pub bytes: u64,
+    /// The artifacts that a restore would bring back whole, in order.
+    pub(crate) artifacts: Vec<ContentDigest>,
 }
 
-/// Whether a storage engine may hold chunks of the node in `data_dir`. They are useless without their lists, which only a
-/// backup with artifacts has.
-pub fn has_engine(data_dir: &Path) -> bool {
-    let Ok(stores) = std::fs::read(data_dir.join(ENGINES)) else { return false };
-    !serde_json::from_slice::<Vec<serde_json::Value>>(&stores).is_ok_and(|stores| stores.is_empty())
+/// Which of users' files one attempt takes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Scope {
+    pub artifacts: bool,
+    /// Also what the selection leaves out, and outputs in transit.
+    pub everything: bool,
+    /// The chunks that are in a storage engine.
+    pub engine: bool,
+    pub volumes: bool,
 }
 
-/// Writes a backup to `out`. Blocking.
-pub fn create(sources: &Sources, out: impl Write) -> Result<Summary, BackupError> {
-    let manifest = describe(sources)?;
-    let mut writer = Writer::new(out);
-    writer.add_bytes(MANIFEST, &serde_json::to_vec_pretty(&manifest).expect("a manifest has only plain fields"))?;
-    writer.add_bytes(CONFIG, &std::fs::read(&sources.config).map_err(at(&sources.config))?)?;
-    let mut tree = Tree { writer, vanishing: false, added: Vec::new() };
-    tree.add(&sources.registry, REGISTRY.as_ref(), &|_| false)?;
-    tree.add(&sources.records, &Path::new(DATA).join("records"), &|_| false)?;
-    tree.vanishing = true;
-    tree.add(&sources.vault, VAULT.as_ref(), &|_| false)?;
-    tree.add(&sources.vault_key, VAULT_KEY.as_ref(), &|_| false)?;
-    let audit_files = tree.add_audit_log(&sources.data_dir)?;
-    let separate = [&sources.vault, &sources.vault_key].map(|path| path.canonicalize().ok());
-    tree.add(&sources.data_dir, DATA.as_ref(), &|path| {
-        let inner = path.strip_prefix(&sources.data_dir).unwrap_or(path);
-        let is_left_out = match entry_of(&inner.to_string_lossy()).backup {
-            Backup::Always => false,
-            Backup::WithArtifacts => !sources.artifacts,
-            Backup::Separately | Backup::Never => true,
+impl Scope {
+    /// What was asked for, and then the smaller scopes to try if that fails. The last has only the records.
+    pub fn in_order(sources: &Sources) -> Vec<Self> {
+        let engine = has_engine(&sources.data_dir, &sources.storage);
+        let wanted = match sources.artifacts {
+            BackupArtifacts::Auto => Self { artifacts: true, everything: false, engine, volumes: true },
+            BackupArtifacts::All => Self { artifacts: true, everything: true, engine, volumes: true },
+            // The chunks in an engine are useless without their lists, which are among the artifacts.
+            BackupArtifacts::None => Self { artifacts: engine, ..Self::default() },
         };
-        is_left_out
-            || inner == Path::new(CHUNKS)
-            || audit_files.iter().any(|file| file == inner)
-            // Files that are still being written.
-            || inner.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
-            || (!inner.starts_with("artifacts") && path.canonicalize().is_ok_and(|real| separate.contains(&Some(real))))
-    })?;
-    if sources.artifacts {
-        // Chunks are written before the layouts that name them, so they are copied after those.
-        let is_draft = |path: &Path| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-        tree.add(&sources.data_dir.join(CHUNKS), &Path::new(DATA).join(CHUNKS), &is_draft)?;
+
+        let only_copies = Self { everything: false, ..wanted };
+        let mut scopes = vec![wanted, only_copies, Self { engine: false, ..only_copies }, Self::default()];
+        scopes.dedup();
+        scopes
     }
-    let summary = Summary { manifest, files: tree.writer.files, bytes: tree.writer.bytes };
-    tree.writer.finish()?;
-    Ok(summary)
 }
 
-/// Writes a backup atomically to a file that only its owner can read. Until then, its name begins with a dot. Blocking.
-pub fn create_file(sources: &Sources, file: &Path) -> Result<Summary, BackupError> {
-    let folder = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let prefix = format!(".{}", file.file_name().unwrap_or_default().to_string_lossy());
-    let partial = tempfile::Builder::new().prefix(&prefix).tempfile_in(folder).map_err(at(folder))?;
+/// A backup whose files are listed and measured.
+pub(crate) struct Plan<'a> {
+    sources: &'a Sources,
+    scope: Scope,
+    manifest: Manifest,
+    artifacts: Option<Artifacts>,
+    volumes: Vec<TaskId>,
+    pub contents: Contents,
+    /// The estimated size of the node's own files.
+    pub own_bytes: u64,
+    /// That of users' files.
+    pub users_bytes: u64,
+}
 
-    let summary = create(sources, BufWriter::new(partial.as_file()))?;
-    partial.as_file().sync_all().map_err(BackupError::Write)?;
+impl<'a> Plan<'a> {
+    pub fn new(sources: &'a Sources, scope: Scope) -> Result<Self, BackupError> {
+        let mut manifest = describe(sources, scope)?;
+        let mut contents = Contents::default();
 
-    partial.persist(file).map_err(|failure| at(file)(failure.error))?;
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(at(folder))?;
-    Ok(summary)
+        let mut artifacts = None;
+        if scope.artifacts {
+            let nothing = Selection::default();
+            let selection = if scope.everything { &nothing } else { &sources.selection };
+            contents.copied_datasets.clone_from(&selection.copied_datasets);
+
+            let elsewhere = find_engine(sources, scope, &mut contents);
+            artifacts = Artifacts::list(&sources.data_dir, &selection.left_out, elsewhere)?;
+        }
+        let (disk_bytes, engine_bytes) = artifacts.as_ref().map_or((0, 0), |it| (it.disk_bytes, it.engine_bytes));
+
+        let volumes = if scope.volumes { volumes::list(&sources.data_dir)? } else { Vec::new() };
+        let volume_bytes: u64 = volumes.iter().map(|id| volumes::measure(&sources.data_dir, *id)).sum();
+
+        let own_bytes = tree::measure(sources, scope)?;
+        manifest.store_bytes = Some(own_bytes + disk_bytes);
+
+        let users_bytes = disk_bytes + engine_bytes + volume_bytes;
+        Ok(Self { sources, scope, manifest, artifacts, volumes, contents, own_bytes, users_bytes })
+    }
+
+    /// With `shared`, users' files go there.
+    pub fn write(self, out: &mut dyn Write, shared: Option<&SharedWriter>) -> Result<Summary, BackupError> {
+        let Self { sources, scope, mut manifest, .. } = self;
+        if let Some(shared) = shared.filter(|_| scope != Scope::default()) {
+            manifest.format = SHARED_FORMAT;
+            manifest.shared_folder = Some(shared.files.0.to_string_lossy().into_owned());
+        }
+
+        let mut output = Output { writer: Writer::new(out), contents: self.contents, shared, stop: &sources.stop };
+        output.writer.add_bytes(MANIFEST, &serde_json::to_vec_pretty(&manifest).expect("plain fields"))?;
+        output.writer.add_bytes(CONFIG, &std::fs::read(&sources.config).map_err(at(&sources.config))?)?;
+        tree::write(sources, scope, &mut output.writer)?;
+
+        let artifacts = self.artifacts.map(|it| it.write(&mut output)).transpose()?.unwrap_or_default();
+        for id in self.volumes {
+            volumes::pack(&sources.data_dir, id, &mut output)?;
+        }
+
+        let Output { mut writer, contents, .. } = output;
+        writer.add_bytes(CONTENTS, &serde_json::to_vec(&contents).expect("plain fields"))?;
+
+        let summary = Summary { manifest, contents, file: None, files: writer.files, bytes: writer.bytes, artifacts };
+        writer.finish()?;
+        Ok(summary)
+    }
+}
+
+fn find_engine(sources: &Sources, scope: Scope, contents: &mut Contents) -> Elsewhere {
+    if !has_engine(&sources.data_dir, &sources.storage) {
+        return Elsewhere::Nowhere;
+    }
+    if !scope.engine {
+        contents.warnings.push("the chunks in the storage engine were left out".to_owned());
+        return Elsewhere::LeftInEngine;
+    }
+
+    match EngineReader::open(&sources.data_dir, &sources.storage, &sources.vault, &sources.vault_key) {
+        Ok(engine) => engine.map_or(Elsewhere::Nowhere, Elsewhere::Engine),
+        Err(error) => {
+            contents.gaps.push(format!("the storage engine cannot be read: {error}"));
+            Elsewhere::LeftInEngine
+        }
+    }
+}
+
+/// Writes a backup to a stream. Blocking.
+pub fn create(sources: &Sources, mut out: impl Write) -> Result<Summary, BackupError> {
+    Plan::new(sources, Scope::in_order(sources)[0])?.write(&mut out, None)
 }
 
 /// Builds the manifest, and checks that the keys, the membership and the registry belong together.
-fn describe(sources: &Sources) -> Result<Manifest, BackupError> {
+fn describe(sources: &Sources, scope: Scope) -> Result<Manifest, BackupError> {
     let membership = Membership::load(&sources.data_dir)?;
     let identity = Identity::load(&sources.data_dir.join("keys"))?;
     let registry = RegistryReader::new(Arc::new(Checkpoint { path: sources.registry.clone() }.read()?));
     let (Some(summary), Some(own)) = (registry.summary(), registry.member_of_key(&identity.signing_public())) else {
         return Err(BackupError::NotInRegistry);
     };
+
     Ok(Manifest {
         format: FORMAT,
         created_at: timestamp().round(jiff::Unit::Second).unwrap_or_default(),
@@ -125,52 +199,8 @@ fn describe(sources: &Sources) -> Result<Manifest, BackupError> {
         region: own.place.region.to_string(),
         member: membership.member.to_string(),
         applied_index: summary.applied,
-        artifacts: sources.artifacts,
+        artifacts: scope.artifacts,
+        shared_folder: None,
+        store_bytes: None,
     })
-}
-
-/// Adds folders to an archive. Symbolic links are followed, because operators use them to spread data over disks.
-struct Tree<W> {
-    writer: Writer<W>,
-    /// Whether a file may be missing, because the running node has just removed it.
-    vanishing: bool,
-    /// Device and inode of the folders being added, to detect a loop of links.
-    added: Vec<(u64, u64)>,
-}
-
-impl<W: Write> Tree<W> {
-    /// Adds the audit log as one unbroken chain, although the node may rotate it meanwhile. Returns the names that it covers.
-    fn add_audit_log(&mut self, folder: &Path) -> Result<Vec<PathBuf>, BackupError> {
-        // The checkpoint comes first, so that the copy of the log reaches it.
-        self.add(&folder.join(CHECKPOINT_FILE), &Path::new(DATA).join(CHECKPOINT_FILE), &|_| false)?;
-        let files = LogFile::open_all(folder).map_err(at(folder))?;
-        for (name, log) in (0..).map(file_name).zip(files.iter().rev()) {
-            self.writer.add_file(&Path::new(DATA).join(&name), &log.file, &folder.join(&name))?;
-        }
-        Ok((0..=NUMBER_MAX).map(file_name).chain([CHECKPOINT_FILE.into()]).collect())
-    }
-
-    fn add(&mut self, path: &Path, name: &Path, skip: &dyn Fn(&Path) -> bool) -> Result<(), BackupError> {
-        match self.add_existing(path, name, skip) {
-            Err(BackupError::Io { source, .. }) if self.vanishing && source.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result,
-        }
-    }
-
-    fn add_existing(&mut self, path: &Path, name: &Path, skip: &dyn Fn(&Path) -> bool) -> Result<(), BackupError> {
-        let metadata = std::fs::metadata(path).map_err(at(path))?;
-        if metadata.is_file() {
-            return self.writer.add_file(name, &File::open(path).map_err(at(path))?, path);
-        }
-        if !metadata.is_dir() || self.added.contains(&(metadata.dev(), metadata.ino())) {
-            return Ok(());
-        }
-        let entries = std::fs::read_dir(path).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(at(path))?;
-        self.added.push((metadata.dev(), metadata.ino()));
-        for entry in entries.iter().filter(|entry| !skip(&entry.path())) {
-            self.add(&entry.path(), &name.join(entry.file_name()), skip)?;
-        }
-        self.added.pop();
-        Ok(())
-    }
 }

@@ -1,6 +1,8 @@
 //! Errors of backup and restore.
 
 use consensus_store::StoreError;
+use cpi::ids::TaskId;
+use cpi::units::ByteSize;
 use node_identity::IdentityError;
 use node_membership::join::MembershipError;
 use node_membership::recovery::RecoveryError;
@@ -23,6 +25,57 @@ pub enum BackupError {
     /// The backup cannot be written.
     #[error("cannot write the backup")]
     Write(#[source] io::Error),
+    /// The destination is too small.
+    #[error(
+        "{} has {} free, and a backup with users' files needs {}",
+        folder.display(),
+        ByteSize(free_bytes >> 20 << 20),
+        ByteSize(needed_bytes.next_multiple_of(1 << 20))
+    )]
+    NoRoom {
+        /// The backup's folder.
+        folder: PathBuf,
+        /// Its free space.
+        free_bytes: u64,
+        /// The estimated size, with what must stay free.
+        needed_bytes: u64,
+    },
+    /// One of users' files cannot be read. The backup continues without it.
+    #[error("cannot read a file")]
+    Unreadable(#[source] io::Error),
+    /// The node is stopping.
+    #[error("the backup was interrupted")]
+    Interrupted,
+    /// Another node is writing a backup of the same region to the same folder.
+    #[error("another node is writing to {}", .0.display())]
+    Busy(PathBuf),
+    /// A file that a scheduled backup shares with others is missing or damaged.
+    #[error("cannot read {}, which this backup shares with others", path.display())]
+    SharedFile {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        #[source]
+        source: io::Error,
+    },
+    /// It is unknown which shared files a backup needs.
+    #[error("no shared file is deleted while {} cannot be read", path.display())]
+    Scan {
+        /// The backup.
+        path: PathBuf,
+        /// The cause.
+        #[source]
+        source: Box<BackupError>,
+    },
+    /// A volume cannot be decrypted or written.
+    #[error("cannot restore volume {id}")]
+    Volume {
+        /// The volume.
+        id: TaskId,
+        /// The cause.
+        #[source]
+        source: io::Error,
+    },
     /// The input is no backup.
     #[error("this is not a Causeway backup; if it is compressed or encrypted, unpack it first")]
     NotABackup,
@@ -70,6 +123,13 @@ pub enum BackupError {
     /// The registry cannot take a snapshot.
     #[error("cannot take a snapshot of the registry: {0}")]
     Snapshot(String),
+}
+
+impl BackupError {
+    pub(crate) fn with_causes(&self) -> String {
+        let chain = std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
+        Vec::from_iter(chain.map(ToString::to_string)).join(": ")
+    }
 }
 
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> BackupError {

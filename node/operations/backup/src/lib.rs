@@ -7,31 +7,51 @@
 //! ```
 //!
 //! The command reads the files itself, so private keys never pass through the API. A backup takes the records database
-//! whole, and the files that `node_storage::layout` declares. With a `schedule`, the node does the same by itself.
+//! whole, and the files that `node_storage::layout` declares. It then takes the `artifacts` that the node's `selection` does
+//! not leave out, and the `volumes` of this machine. With a `schedule`, the node does the same by itself, and its backups
+//! keep users' files in one `shared` folder.
 //!
 //! The Raft log is left out on purpose: a replica must not vote with an outdated log. A restored node asks for a new Raft
 //! id and fetches later entries from its peers, and then what they hold of its objects (`escrow`), tasks and accounts
 //! ([`CatchUp`]).
 
 mod archive;
+mod artifacts;
 mod catch_up;
 mod checkpoints;
 mod create;
+mod engine;
 mod error;
 mod escrow;
 mod last;
+mod output;
 mod report;
 mod restore;
+mod rotation;
 pub mod routes;
 mod schedule;
+mod selection;
+mod shared;
+mod target;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod unpack;
+mod volumes;
 
-pub use archive::Manifest;
+pub use archive::{Contents, Manifest};
 pub use catch_up::CatchUp;
 pub use checkpoints::{CheckpointView, Checkpoints};
 pub use create::{Sources, Summary, create};
-pub use create::{create_file, has_engine};
+pub use engine::has_engine;
 pub use error::BackupError;
 pub use escrow::{Depositor, Holder};
 pub use last::LastBackup;
-pub use restore::{Backup, Restored};
+pub use restore::{Backup, RestoreOptions, Restored};
 pub use schedule::Schedule;
+pub use selection::Selection;
+pub use target::create_file;
+
+fn artifacts_key(data_dir: &std::path::Path) -> std::path::PathBuf {
+    data_dir.join("keys/artifacts.key")
+}

@@ -3,21 +3,28 @@
 //! Everything is unpacked and verified in a staging folder first. `membership.json` is moved into place last, so a node
 //! cannot start from an interrupted restore, and the restore can be repeated.
 
-use crate::archive::{CONFIG, DATA, FORMAT, MANIFEST, Manifest, REGISTRY, Reader, VAULT, VAULT_KEY};
+use crate::archive::{
+    CONFIG, Contents, DATA, FORMAT, MANIFEST, Manifest, REGISTRY, Reader, SHARED_FORMAT, VAULT, VAULT_KEY,
+};
 use crate::error::{BackupError, at};
 use crate::escrow;
 use crate::report::{ObjectsState, RestoreReport};
+use crate::shared::SharedFiles;
+use crate::unpack::{EngineListing, Unpacker};
+use crate::volumes::VolumeUnpacker;
 use consensus_store::Records;
+use cpi::ids::TaskId;
 use node_config::Config;
 use node_identity::{Identity, Signer};
 use node_membership::first_start::{MARKER, RAFT_ID_FILE};
 use node_membership::join::Membership;
 use node_storage::folder::DataFolder;
 use node_storage::layout::RESTORED_MARKER;
+use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The staging folder in the data folder.
 pub(crate) const STAGING: &str = "restore.partial";
@@ -33,7 +40,18 @@ pub struct Backup<R> {
     /// The node's configuration file.
     pub config: Vec<u8>,
     rest: Reader<R>,
-    is_rewinding: bool,
+    shared: Option<SharedFiles>,
+}
+
+/// How a backup is restored.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RestoreOptions {
+    /// Keeps the backup's objects, although newer ones are in escrow.
+    pub is_rewinding: bool,
+    /// Continues without the shared files and volumes that cannot be read.
+    pub allows_missing: bool,
+    /// Decrypts the volumes, but does not write them.
+    pub is_drill: bool,
 }
 
 /// The result of a restore.
@@ -41,41 +59,61 @@ pub struct Backup<R> {
 pub struct Restored {
     /// The number of active members in the restored registry.
     pub members: u64,
+    /// What the backup has and lacks. Its `volumes` are those that were read whole.
+    pub contents: Contents,
+    /// The volumes that were still on the disk, and were left as they are.
+    pub kept_volumes: BTreeSet<TaskId>,
+}
+
+pub(crate) fn read_manifest(reader: &mut Reader<impl Read>) -> Result<Manifest, BackupError> {
+    let manifest = reader.expect(MANIFEST).map_err(|_| BackupError::NotABackup)?;
+    let manifest: serde_json::Value = serde_json::from_slice(&manifest).map_err(|_| BackupError::NotABackup)?;
+
+    let format = manifest["format"].as_u64().and_then(|format| u32::try_from(format).ok());
+    if let Some(format) = format.filter(|format| ![FORMAT, SHARED_FORMAT].contains(format)) {
+        return Err(BackupError::Format(format));
+    }
+    serde_json::from_value(manifest).map_err(|error| BackupError::Damaged(error.to_string()))
 }
 
 impl<R: Read> Backup<R> {
     /// Reads the manifest and the configuration.
     pub fn open(input: R) -> Result<Self, BackupError> {
         let mut rest = Reader::new(input);
-        let manifest = rest.expect(MANIFEST).map_err(|_| BackupError::NotABackup)?;
-        let manifest: serde_json::Value = serde_json::from_slice(&manifest).map_err(|_| BackupError::NotABackup)?;
-        let format = manifest["format"].as_u64().and_then(|format| u32::try_from(format).ok());
-        if let Some(format) = format.filter(|format| *format != FORMAT) {
-            return Err(BackupError::Format(format));
-        }
-        let manifest = serde_json::from_value(manifest).map_err(|error| BackupError::Damaged(error.to_string()))?;
-        Ok(Self { manifest, config: rest.expect(CONFIG)?, rest, is_rewinding: false })
+        let manifest = read_manifest(&mut rest)?;
+        let shared = manifest.shared_folder.as_ref().map(|folder| SharedFiles(PathBuf::from(folder)));
+        Ok(Self { manifest, config: rest.expect(CONFIG)?, rest, shared })
     }
 
-    /// Whether the restore keeps the backup's objects, although newer ones are in escrow.
+    /// Looks for the shared files next to `file`, before the place at which they were written.
     #[must_use]
-    pub fn rewinding(self, is_rewinding: bool) -> Self {
-        Self { is_rewinding, ..self }
+    pub fn stored_at(mut self, file: &Path) -> Self {
+        let file = file.canonicalize().unwrap_or_else(|_| file.to_owned());
+        let beside = SharedFiles::of_region(file.parent().unwrap_or(Path::new(".")), &self.manifest.region);
+        if self.shared.is_some() && beside.0.is_dir() {
+            self.shared = Some(beside);
+        }
+        self
     }
 
-    /// Reads the whole backup and verifies its checksum.
-    pub fn verify(self) -> Result<(), BackupError> {
-        self.rest.unpack(None)
+    /// Reads the whole backup with its shared files, and verifies their checksums.
+    pub fn verify(self) -> Result<Contents, BackupError> {
+        Unpacker { shared: self.shared, ..Unpacker::default() }.run(self.rest)
+    }
+
+    /// Like [`Self::verify`], without the shared files.
+    pub(crate) fn verify_archive(self) -> Result<Contents, BackupError> {
+        Unpacker::default().run(self.rest)
     }
 
     /// Writes the backup's files below `folder` and verifies its checksum, as the first step of a restore does.
     pub fn unpack(self, folder: &Path) -> Result<(), BackupError> {
-        self.rest.unpack(Some(folder))
+        Unpacker { folder: Some(folder), shared: self.shared, ..Unpacker::default() }.run(self.rest).map(drop)
     }
 
     /// Restores the node into the data folder of `config`. If root restores into another user's folder, that user gets
     /// the files.
-    pub fn restore(self, config: &Config) -> Result<Restored, BackupError> {
+    pub fn restore(self, config: &Config, options: RestoreOptions) -> Result<Restored, BackupError> {
         if config.region.name.as_str() != self.manifest.region {
             return Err(BackupError::OtherRegion {
                 backup: self.manifest.region,
@@ -86,13 +124,42 @@ impl<R: Read> Backup<R> {
         let _lock = DataFolder::open(data_dir)?;
         let staging = data_dir.join(STAGING);
         make_room(data_dir, &staging)?;
-        let restored = self.stage(config, &staging).inspect_err(|_| drop(remove(&staging)))?;
-        install(config, &staging)?;
+
+        let folder = std::fs::metadata(data_dir).map_err(at(data_dir))?;
+        let owner = (nix::unistd::geteuid().is_root() && folder.uid() != 0).then(|| (folder.uid(), folder.gid()));
+        let mut volumes = VolumeUnpacker::new((!options.is_drill).then_some(data_dir.as_path()), owner)?;
+
+        let restored = self.stage(config, options, &staging, &mut volumes).inspect_err(|_| {
+            let _ = remove(&staging);
+            let _ = volumes.discard();
+        })?;
+        volumes.install()?;
+        install(config, &staging, owner)?;
         Ok(restored)
     }
 
-    fn stage(self, config: &Config, staging: &Path) -> Result<Restored, BackupError> {
-        self.rest.unpack(Some(staging))?;
+    fn stage(
+        self,
+        config: &Config,
+        options: RestoreOptions,
+        staging: &Path,
+        volumes: &mut VolumeUnpacker,
+    ) -> Result<Restored, BackupError> {
+        let unpacker = Unpacker {
+            folder: Some(staging),
+            shared: self.shared,
+            allows_missing: options.allows_missing,
+            volumes: Some(&mut *volumes),
+            engine: Some(EngineListing::new(&config.storage)),
+        };
+        let mut contents = unpacker.run(self.rest)?;
+
+        let whole = volumes.whole();
+        for id in contents.volumes.iter().filter(|id| !whole.contains(id) && !volumes.kept.contains(id)) {
+            contents.gaps.push(format!("volume {id} could not be read to its end"));
+        }
+        contents.volumes = whole;
+
         let marker = staging.join(DATA).join(node_http::audit::RESTORE_MARKER);
         std::fs::write(&marker, self.manifest.created_at.to_string()).map_err(at(&marker))?;
         mark_restored(&staging.join(DATA))?;
@@ -104,7 +171,7 @@ impl<R: Read> Backup<R> {
         let registry = node_membership::recovery::restore(&staged, &staging.join(REGISTRY))?;
         // The key may have signed more commands since the backup.
         let (identity, records) = (Identity::load(&staged.keys_dir())?, Records::open(&staged.records_dir())?);
-        let objects = if self.is_rewinding {
+        let objects = if options.is_rewinding {
             escrow::begin_history(&records)?;
             ObjectsState::AsBackedUp
         } else {
@@ -121,7 +188,7 @@ impl<R: Read> Backup<R> {
                 return Err(BackupError::Occupied(target));
             }
         }
-        Ok(Restored { members: registry.summary.active_members })
+        Ok(Restored { members: registry.summary.active_members, contents, kept_volumes: volumes.kept.clone() })
     }
 }
 
@@ -148,13 +215,12 @@ fn make_room(data_dir: &Path, staging: &Path) -> Result<(), BackupError> {
     remove(staging).map_err(at(staging))
 }
 
-fn install(config: &Config, staging: &Path) -> Result<(), BackupError> {
+fn install(config: &Config, staging: &Path, owner: Option<(u32, u32)>) -> Result<(), BackupError> {
     let (data_dir, staged) = (&config.data.dir, staging.join(DATA));
     let sync = || nix::unistd::syncfs(File::open(data_dir)?).map_err(io::Error::from);
-    let owner = std::fs::metadata(data_dir).map_err(at(data_dir))?;
-    if nix::unistd::geteuid().is_root() && owner.uid() != 0 {
+    if let Some((uid, gid)) = owner {
         for path in [staging, &data_dir.join("lock")] {
-            chown_all(path, owner.uid(), owner.gid()).map_err(at(path))?;
+            chown_all(path, uid, gid).map_err(at(path))?;
         }
     }
     let membership = Membership::path(staging);

@@ -16,11 +16,12 @@ pub fn router() -> OpenApiRouter<AppState> {
     node_http::routes![create => Region(Backup), backup_status => Region(Inspect), restore_report => Region(Backup)]
 }
 
-/// Reports the newest backup, the schedule, and which members have this region's objects in escrow.
+/// Reports the newest backup and what it lacks, the schedule, and which members have this region's objects in escrow.
 #[utoipa::path(get, path = "/v1/backups", tag = "backups",
     responses((status = 200, description = "The status", body = BackupStatus)))]
-async fn backup_status(Service(schedule): Service<Schedule>) -> Json<BackupStatus> {
-    Json(schedule.status())
+async fn backup_status(Service(schedule): Service<Schedule>) -> Result<Json<BackupStatus>, ApiError> {
+    let status = node_telemetry::spawn::spawn_blocking(move || schedule.status_with_coverage()).await;
+    status.map(Json).map_err(|error| ApiError::new(Code::Internal, error.to_string()))
 }
 
 /// Makes a consistent copy of the node's databases in its data folder, for `causeway backup`.

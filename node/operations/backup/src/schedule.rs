@@ -1,11 +1,14 @@
 //! Makes backups on a schedule, and raises alerts about old and failed ones.
 
 use crate::archive::{CONFIG, REGISTRY};
-use crate::create::{Sources, create_file, has_engine};
+use crate::create::Sources;
 use crate::error::{BackupError, at};
 use crate::escrow::Depositor;
 use crate::last::LastBackup;
-use crate::{Backup, Checkpoints};
+use crate::rotation::{self, TIME_FORMAT, list};
+use crate::shared::SharedFiles;
+use crate::target::{Scheduled, publish, write_draft};
+use crate::{Backup, Checkpoints, Selection, volumes};
 use adapter_contract::sync::lock;
 use cpi::ids::MemberId;
 use jiff::Timestamp;
@@ -19,8 +22,7 @@ use node_telemetry::metrics::Metrics;
 use node_telemetry::spawn::spawn_blocking;
 use prometheus_client::metrics::gauge::Gauge;
 use std::fs::File;
-use std::io::{self, BufReader};
-use std::os::unix::fs::MetadataExt as _;
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -31,7 +33,8 @@ const POLL_PERIOD: Duration = Duration::from_secs(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(900);
 /// Without a schedule, a weekly backup raises no alert.
 const UNSCHEDULED_AGE_MAX_S: u64 = 8 * 86_400;
-const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
+/// Users' files leave room for the records of at most this many backups.
+const COMING_BACKUPS_MAX: u64 = 30;
 
 #[derive(Debug, thiserror::Error)]
 enum ScheduleError {
@@ -39,8 +42,6 @@ enum ScheduleError {
     Backup(#[from] BackupError),
     #[error("`backup.dir` is inside the data folder")]
     InsideData,
-    #[error("`backup.dir` is on the data folder's disk, which backups with artifacts could fill")]
-    SameDisk,
     #[error("the backup was interrupted")]
     Interrupted(#[from] tokio::task::JoinError),
 }
@@ -85,7 +86,7 @@ impl Schedule {
         });
 
         if self.config().backup.is_scheduled() {
-            background::spawn("backups", stop.clone().run_until_cancelled_owned(self.clone().run()));
+            background::spawn("backups", stop.clone().run_until_cancelled_owned(self.clone().run(stop.clone())));
         }
         background::every("backup_alerts", POLL_PERIOD, stop, self, move |this| {
             let status = this.status();
@@ -112,26 +113,47 @@ impl Schedule {
         let since = last.as_ref().map(|last| last.view.created_at).or(expects_one.then_some(self.started_at));
         let escrow = self.depositor.status();
 
+        let gaps = last.as_ref().filter(|_| section.is_scheduled()).and_then(|last| last.view.gaps.first());
+        let error =
+            lock(&self.error).clone().or(gaps.map(|gap| format!("it has the records, but is incomplete: {gap}")));
+
         BackupStatus {
             is_old: since.is_some_and(|since| age_s(since) > age_max_s(section)),
             is_outdated: last.as_ref().is_some_and(|last| last.is_outdated(self.me, &self.signing_key, &roster())),
             last: last.map(|last| last.view),
             every_s: section.is_scheduled().then_some(section.every_s),
-            error: lock(&self.error).clone(),
+            error,
             escrow_regions: escrow.regions,
             escrow_error: escrow.error,
+            ..BackupStatus::default()
         }
     }
 
-    async fn run(self) {
+    /// Also compares the newest backup with what the node stores now. Blocking.
+    pub(crate) fn status_with_coverage(&self) -> BackupStatus {
+        let data_dir = &self.config().data.dir;
+        let backed_up = LastBackup::artifacts(data_dir);
+        let (_, mut unsaved) = self.checkpoints.selector.select();
+        unsaved.retain(|digest, _| !backed_up.contains(digest));
+
+        BackupStatus {
+            is_missing: LastBackup::load(data_dir).is_some_and(|last| last.is_missing()),
+            unsaved_files: unsaved.len() as u64,
+            unsaved_bytes: unsaved.values().sum(),
+            local_volumes: volumes::list(data_dir).unwrap_or_default().iter().map(ToString::to_string).collect(),
+            ..self.status()
+        }
+    }
+
+    async fn run(self, stop: CancellationToken) {
         let period = Duration::from_secs(self.config().backup.every_s);
         let mut delay = POLL_PERIOD;
         loop {
             tokio::time::sleep(delay.min(period)).await;
 
-            let failure = self.back_up_if_due().await.err().map(|error| match std::error::Error::source(&error) {
-                Some(cause) => format!("{error}: {cause}"),
-                None => error.to_string(),
+            let failure = self.back_up_if_due(stop.clone()).await.err().map(|error| match error {
+                ScheduleError::Backup(error) => error.with_causes(),
+                other => other.to_string(),
             });
             delay = if failure.is_some() { (2 * delay).min(RETRY_DELAY_MAX) } else { POLL_PERIOD };
             if let Some(error) = &failure {
@@ -141,10 +163,10 @@ impl Schedule {
         }
     }
 
-    async fn back_up_if_due(&self) -> Result<(), ScheduleError> {
+    async fn back_up_if_due(&self, stop: CancellationToken) -> Result<(), ScheduleError> {
         let config = self.checkpoints.config.clone();
         let existing = spawn_blocking(move || list(&config.backup.dir, config.region.name.as_str())).await??;
-        let is_recent = existing.iter().any(|file| file.is_complete && age_s(file.time) < self.config().backup.every_s);
+        let is_recent = existing.iter().any(|file| !file.is_draft && age_s(file.time) < self.config().backup.every_s);
 
         let status = self.status();
         let is_admitted = self.checkpoints.registry.has_applied_admission();
@@ -155,7 +177,7 @@ impl Schedule {
         let checkpoint = PathBuf::from(self.checkpoints.create().await?.path);
         let config = self.checkpoints.config.clone();
         let written = spawn_blocking(move || {
-            let written = write(&config, &checkpoint);
+            let written = write(&config, &checkpoint, stop);
             // The next backup removes it otherwise.
             let _ = std::fs::remove_dir_all(checkpoint);
             written
@@ -165,21 +187,17 @@ impl Schedule {
 }
 
 /// Writes a backup and reads it back. Only then does it delete old ones. Blocking.
-fn write(config: &Config, checkpoint: &Path) -> Result<(), ScheduleError> {
+fn write(config: &Config, checkpoint: &Path, stop: CancellationToken) -> Result<(), ScheduleError> {
     let folder = config.backup.dir.canonicalize().map_err(at(&config.backup.dir))?;
     if config.data.dir.canonicalize().is_ok_and(|data_dir| folder.starts_with(data_dir)) {
         return Err(ScheduleError::InsideData);
     }
 
-    // The chunks in an engine are useless without their lists, which are among the artifacts.
-    let artifacts = config.backup.artifacts || !config.storage.url.is_empty() || has_engine(&config.data.dir);
-    if artifacts && could_fill_data_disk(&folder, &config.data.dir).map_err(at(&folder))? {
-        return Err(ScheduleError::SameDisk);
-    }
-
     let region = config.region.name.as_str();
-    for interrupted in list(&folder, region)?.iter().filter(|file| !file.is_complete) {
-        std::fs::remove_file(&interrupted.path).map_err(at(&interrupted.path))?;
+    let shared = SharedFiles::of_region(&folder, region).lock()?;
+    let (drafts, existing): (Vec<_>, Vec<_>) = list(&folder, region)?.into_iter().partition(|file| file.is_draft);
+    for draft in drafts {
+        std::fs::remove_file(&draft.path).map_err(at(&draft.path))?;
     }
 
     let (vault, vault_key) = config.vault_files();
@@ -190,75 +208,37 @@ fn write(config: &Config, checkpoint: &Path) -> Result<(), ScheduleError> {
         registry: checkpoint.join(REGISTRY),
         vault,
         vault_key,
-        artifacts,
+        storage: config.storage.clone(),
+        free_bytes_min: config.data.free_bytes_min,
+        artifacts: config.backup.artifacts,
+        selection: Selection::load(checkpoint),
+        stop,
     };
-    let file = folder.join(format!("{region}-{}.tar", timestamp().strftime(TIME_FORMAT)));
-    let summary = create_file(&sources, &file)?;
 
-    let written = BufReader::new(File::open(&file).map_err(at(&file))?);
-    Backup::open(written).and_then(Backup::verify).inspect_err(|_| drop(std::fs::remove_file(&file)))?;
-    LastBackup::store(&sources, &summary, Some(&file))?;
-    tracing::info!(file = %file.display(), bytes = summary.bytes, "wrote a backup");
+    // One more than `keep` exists while the next is written, and another if the newest have gaps.
+    let coming_backups = u64::from(config.backup.keep).saturating_sub(existing.len() as u64) + 2;
+    let scheduled = Scheduled { shared: &shared, coming_backups: coming_backups.min(COMING_BACKUPS_MAX) };
+
+    let file = folder.join(format!("{region}-{}.tar", timestamp().strftime(TIME_FORMAT)));
+    let (draft, summary) = write_draft(&sources, &file, Some(scheduled)).inspect_err(|error| {
+        // What this attempt has added may keep even the records from fitting.
+        if matches!(error, BackupError::Write(_)) {
+            let _ = rotation::collect(&folder, region, &shared);
+        }
+    })?;
+
+    let written = BufReader::new(File::open(draft.path()).map_err(at(draft.path()))?);
+    Backup::open(written).and_then(Backup::verify_archive)?;
+    let summary = publish(draft, summary, file.clone())?;
+    LastBackup::store(&sources, &summary)?;
+    tracing::info!(file = %file.display(), bytes = summary.bytes, gaps = ?summary.contents.gaps, "wrote a backup");
 
     // The next backup makes up for a rotation that must wait.
-    if !gate::allows(Action::ExpireRecords) {
-        return Ok(());
-    }
-
-    let older = list(&folder, region)?.into_iter().filter(|other| other.path != file);
-    for old in older.skip(config.backup.keep.saturating_sub(1) as usize) {
-        std::fs::remove_file(&old.path).map_err(at(&old.path))?;
+    if gate::allows(Action::ExpireRecords) {
+        rotation::rotate(&folder, region, &file, config.backup.keep)?;
+        rotation::collect(&folder, region, &shared)?;
     }
     Ok(())
-}
-
-/// Whether `folder` is on the data folder's disk, and a copy of the artifacts would take over half of its free space.
-fn could_fill_data_disk(folder: &Path, data_dir: &Path) -> io::Result<bool> {
-    if folder.metadata()?.dev() != data_dir.metadata()?.dev() {
-        return Ok(false);
-    }
-    let disk = nix::sys::statvfs::statvfs(folder)?;
-    Ok(bytes_below(&data_dir.join("artifacts")) > disk.blocks_available().saturating_mul(disk.fragment_size()) / 2)
-}
-
-fn bytes_below(folder: &Path) -> u64 {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let sizes = entries.filter_map(|entry| {
-        let metadata = entry.metadata().ok()?;
-        Some(if metadata.is_dir() { bytes_below(&entry.path()) } else { metadata.len() })
-    });
-    sizes.sum()
-}
-
-struct ScheduledFile {
-    path: PathBuf,
-    time: Timestamp,
-    is_complete: bool,
-}
-
-impl ScheduledFile {
-    fn parse(path: PathBuf, region: &str) -> Option<Self> {
-        let name = path.file_name()?.to_str()?;
-        let is_complete = !name.starts_with('.');
-        let (time, rest) = name.trim_start_matches('.').strip_prefix(region)?.strip_prefix('-')?.split_once(".tar")?;
-        if is_complete && !rest.is_empty() {
-            return None;
-        }
-
-        let time = jiff::civil::DateTime::strptime(TIME_FORMAT, time).ok()?;
-        let time = jiff::tz::Offset::UTC.to_timestamp(time).ok()?;
-        Some(Self { path, time, is_complete })
-    }
-}
-
-/// The files that the schedule of `region` has written to `folder`, newest first.
-fn list(folder: &Path, region: &str) -> Result<Vec<ScheduledFile>, BackupError> {
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(at(folder))? {
-        files.extend(ScheduledFile::parse(entry.map_err(at(folder))?.path(), region));
-    }
-    files.sort_by_key(|file| std::cmp::Reverse(file.time));
-    Ok(files)
 }
 
 fn old_backups(status: &BackupStatus) -> Vec<Fault> {
@@ -283,23 +263,4 @@ fn failures(status: &BackupStatus) -> Vec<Fault> {
         faults.push(Fault::new("escrow", format!("the escrow failed: {error:.300}"), next_step, Vec::new()));
     }
     faults
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_this_regions_scheduled_files_can_be_deleted() {
-        let folder = tempfile::tempdir().unwrap();
-        let own = [".a-20270103T000000Z.tarXy12", "a-20270102T000000Z.tar", "a-20270101T000000Z.tar"];
-        let others = ["a.tar", "a-b-20270101T000000Z.tar", "a-20270101T000000Z.tar.age", "a-before-upgrade.tar"];
-        for name in own.iter().chain(&others) {
-            File::create(folder.path().join(name)).unwrap();
-        }
-
-        let files = list(folder.path(), "a").unwrap();
-        assert_eq!(Vec::from_iter(files.iter().map(|file| file.path.file_name().unwrap())), own);
-        assert_eq!(Vec::from_iter(files.iter().map(|file| file.is_complete)), [false, true, true]);
-    }
 }

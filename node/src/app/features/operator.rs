@@ -30,7 +30,9 @@ pub(super) async fn audit(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn backup(app: &mut App) -> anyhow::Result<()> {
-    app.provide(Checkpoints::new(app.config.clone(), app.records.clone(), app.registry.clone()));
+    let store = app.placement()?.artifacts.store.clone();
+    let mesh = app.mesh.clone();
+    app.provide(Checkpoints::new(app.config.clone(), app.records.clone(), app.registry.clone(), store, mesh));
     Ok(())
 }
 

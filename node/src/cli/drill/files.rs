@@ -36,10 +36,20 @@ enum Fault {
     Unavailable(String),
 }
 
-/// Fails only if the drill is cancelled. Blocking.
-pub(super) fn check(config: &Config, copy: &RestoredCopy, progress: &Progress, report: &mut Report) -> io::Result<()> {
-    let datasets = backed_up_datasets(&copy.records, &copy.store, copy.me);
+/// `copied_datasets` are the pins that the backup has left to other regions. Fails only if the drill is cancelled.
+/// Blocking.
+pub(super) fn check(
+    config: &Config,
+    copy: &RestoredCopy,
+    copied_datasets: &BTreeSet<TaskId>,
+    progress: &Progress,
+    report: &mut Report,
+) -> io::Result<()> {
+    let mut datasets = backed_up_datasets(&copy.records, &copy.store, copy.me);
     let dataset_pins: BTreeSet<TaskId> = datasets.iter().filter_map(|dataset| dataset.pin).collect();
+    for dataset in datasets.iter_mut().filter(|it| it.pin.is_some_and(|pin| copied_datasets.contains(&pin))) {
+        dataset.artifacts.clear();
+    }
 
     let mut holdings: Vec<Holding> = datasets.into_iter().map(|dataset| of_dataset(copy, dataset)).collect();
     report.datasets = holdings.iter().filter(|holding| holding.finding.kind == "dataset").count();
@@ -51,7 +61,7 @@ pub(super) fn check(config: &Config, copy: &RestoredCopy, progress: &Progress, r
     }
 
     if let Some(Err(error)) = copy.engine.as_ref().map(|engine| engine.list("00")) {
-        report.problems.push(format!("the storage engine is unavailable: {error}"));
+        report.warnings.push(format!("the storage engine is unavailable: {error}"));
     }
 
     let readback = Readback::new(copy.store.clone());
@@ -181,21 +191,19 @@ fn judge(holding: Holding, faults: &BTreeMap<ContentDigest, Fault>) -> Option<Fi
     (!lost.is_empty()).then(|| finding.with(FileState::Dispensable, detail))
 }
 
-/// A version that this region did not store when the backup was taken.
+/// A version that this region did not store, or that the backup has left out.
 fn without_copy(finding: Finding) -> Finding {
     if finding.other_regions.is_empty() {
         finding.with(FileState::Lost, "no region had a copy when the backup was taken".to_owned())
     } else {
-        finding.with(FileState::Elsewhere, "only other regions store it; their copies were not read".to_owned())
+        finding.with(FileState::Elsewhere, "the backup relies on other regions, whose copies were not read".to_owned())
     }
 }
 
-/// For a backup without `--artifacts`.
+/// For a backup that has only the records.
 fn note_missing_files(holdings: Vec<Holding>, has_engine: bool, report: &mut Report) {
-    let chunks = if has_engine { " The chunks in the storage engine are useless without it." } else { "" };
-    report.warnings.push(format!(
-        "this backup was made without --artifacts: it has no datasets, snapshots, inputs, results or logs.{chunks}"
-    ));
+    let chunks = if has_engine { " The chunks in the storage engine are useless without those." } else { "" };
+    report.warnings.push(format!("this backup has no datasets, snapshots, inputs, results, logs or volumes.{chunks}"));
 
     for Holding { finding, .. } in holdings {
         let detail = if finding.other_regions.is_empty() {

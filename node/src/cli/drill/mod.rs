@@ -12,9 +12,9 @@ mod files;
 mod report;
 mod state;
 
-use super::backup::{RestoreArgs, failed, is_standard_stream, open_input};
+use super::backup::{RestoreArgs, failed, is_standard_stream, open, open_input};
 use anyhow::Context as _;
-use node_backup::Backup;
+use node_backup::RestoreOptions;
 use node_cli::Context;
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::bytes;
@@ -131,7 +131,7 @@ fn draw(line: &str) {
 
 /// Writes only below `scratch`. Blocking.
 fn drill(file: &Path, arguments: &RestoreArgs, scratch: &Path, progress: &Progress) -> Result<Report, CliError> {
-    let backup = Backup::open(Input { inner: open_input(file)?, progress }).map_err(failed)?;
+    let backup = open(Input { inner: open_input(file)?, progress }, file)?;
     let mut report = Report::new(file, backup.manifest.clone());
 
     let own_config = scratch.join("node.toml");
@@ -140,17 +140,22 @@ fn drill(file: &Path, arguments: &RestoreArgs, scratch: &Path, progress: &Progre
     let mut config = node_config::load(Some(config_file), &arguments.set)?.config;
 
     let backup_bytes = if is_standard_stream(file) { 0 } else { file.metadata()?.len() };
-    check_scratch(scratch, backup_bytes, &config)?;
+    check_scratch(scratch, backup.manifest.store_bytes.unwrap_or(backup_bytes), &config)?;
 
     // From here on, the configuration names none of the live node's files. The vault's default place is the data folder.
     config.data.dir = scratch.join("data");
     config.adapters.host.vault = PathBuf::new();
     config.adapters.host.vault_key = PathBuf::new();
-    backup.restore(&config).map_err(failed)?;
+    let options = RestoreOptions { is_drill: true, ..RestoreOptions::default() };
+    let contents = backup.restore(&config, options).map_err(failed)?.contents;
+
+    report.volumes = contents.volumes.len();
+    report.problems.extend(contents.gaps.iter().map(|gap| format!("the backup is incomplete: {gap}")));
+    report.warnings.extend(contents.warnings);
 
     progress.proceed()?;
     let copy = state::load(&config, &mut report).context("a node would not start from this backup")?;
-    files::check(&config, &copy, progress, &mut report)?;
+    files::check(&config, &copy, &contents.copied_datasets, progress, &mut report)?;
 
     report.problems.extend(copy.records.damaged_rows().into_iter().map(|row| row.cause));
     Ok(report)

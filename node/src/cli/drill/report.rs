@@ -18,6 +18,7 @@ const TOTALS: &[Column] = &[
     column("TASKS", "tasks", Kind::Text),
     column("DATASET VERSIONS", "dataset_versions", Kind::Text),
     column("SNAPSHOTS", "snapshots", Kind::Text),
+    column("VOLUMES", "volumes", Kind::Text),
     column("SECRETS", "secrets", Kind::Text),
     column("CREDENTIALS", "credentials", Kind::Text),
     column("ROWS", "rows", Kind::Text),
@@ -41,7 +42,7 @@ const FINDINGS: &[Column] = &[
 pub(super) enum FileState {
     Lost,
     Unavailable,
-    /// Only other regions store it.
+    /// The backup relies on the copies in other regions.
     Elsewhere,
     NotInBackup,
     /// Files are missing that a restore does not rely on.
@@ -100,6 +101,8 @@ pub(super) struct Report {
     pub tasks: u64,
     pub datasets: usize,
     pub snapshots: usize,
+    /// Those that were decrypted to their end.
+    pub volumes: usize,
     /// Projects' secrets that decrypt.
     pub secrets: usize,
     /// The entries of the vault.
@@ -125,6 +128,7 @@ impl Report {
             tasks: 0,
             datasets: 0,
             snapshots: 0,
+            volumes: 0,
             secrets: 0,
             credentials: 0,
             rows: RowCounts::default(),
@@ -175,6 +179,7 @@ impl Report {
             "tasks": self.tasks,
             "dataset_versions": self.datasets,
             "snapshots": self.snapshots,
+            "volumes": self.volumes,
             "secrets": self.secrets,
             "credentials": self.credentials,
             "rows": self.rows.read,

@@ -44,6 +44,7 @@ fn other_value(key: &str, default: &Value) -> Value {
         ("adapters.local.isolation", _) => "'required'",
         ("adapters.host.pending_ms_by_plugin", _) => "{ a = 1000 }",
         ("negotiation.classifications", _) => "{ a = ['b'] }",
+        ("backup.artifacts", _) => "false",
         ("log.format", _) => "'json'",
         ("region.name", _) => "'other'",
         ("mail.security", _) => "'tls'",

@@ -1,15 +1,15 @@
 //! Says which single losses the region would survive today: its node's machine, its data, another region, or a proxy.
 
 use super::Findings;
+use super::data_loss::{check_data, check_volumes};
 use super::topology::{Topology, is_voter};
 use crate::Client;
 use node_api::backups::BackupStatus;
 use node_api::members::{MemberView, PolicyView};
 use node_api::paths::NodePathsView;
 use node_api::standby::StandbyStatus;
-use node_api::volumes::{VolumeState, VolumeView};
+use node_api::volumes::VolumeView;
 
-const SCHEDULE: &str = "set `backup.dir` to a folder on another machine, or run `causeway backup FILE` regularly";
 const SECOND_RELAY: &str = "open the mesh port of one of these regions, or of another member, which then relays too";
 /// The most pairs of regions that a row names.
 const PAIRS_SHOWN: usize = 3;
@@ -61,21 +61,25 @@ pub(super) async fn check(findings: &mut Findings, client: &Client, members: &[M
     let active = members.iter().filter(|member| member.state == "active").collect();
     let federation = Federation::new(active, policy.admission_approvals as usize, views);
 
+    let backups = client.get_as::<BackupStatus>("/v1/backups", Vec::new()).await.ok();
+    let unknown = BackupStatus::default();
+    let known = backups.as_deref().unwrap_or(&unknown);
+
     if let Ok(standby) = client.get_as::<StandbyStatus>("/v1/standby", Vec::new()).await {
-        check_machine(findings, &federation, &standby);
+        check_machine(findings, &federation, &standby, known.local_volumes.len());
     }
-    if let Ok(backups) = client.get_as::<BackupStatus>("/v1/backups", Vec::new()).await {
-        check_data(findings, &federation, &backups);
+    if backups.is_some() {
+        check_data(findings, federation.obstacle(), known);
     }
     if let Ok(volumes) = client.list_as::<VolumeView>("/v1/hosted-volumes", Vec::new(), true).await {
-        check_volumes(findings, &volumes.items);
+        check_volumes(findings, &volumes.items, known);
     }
     check_partners(findings, &federation);
     check_own_relay(findings, &federation.topology);
     check_proxies(findings, &federation.topology);
 }
 
-fn check_machine(findings: &mut Findings, federation: &Federation<'_>, standby: &StandbyStatus) {
+fn check_machine(findings: &mut Findings, federation: &Federation<'_>, standby: &StandbyStatus, local_volumes: usize) {
     const CHECK: &str = "loss of this machine";
     if standby.peer.is_none() {
         let facts = "not survived: without a standby, the region is down until it is repaired or restored";
@@ -91,44 +95,11 @@ fn check_machine(findings: &mut Findings, federation: &Federation<'_>, standby: 
     }
 
     let how = if standby.automatic { "by itself" } else { "after `causeway standby promote`" };
+    if local_volumes > 0 {
+        let facts = format!("the standby takes over {how}, but without the volumes on this machine ({local_volumes})");
+        return findings.add(CHECK, None, facts, "they return only from their snapshots; keep volumes on workers");
+    }
     findings.add(CHECK, Some(true), format!("survived: the standby takes over {how}"), "");
-}
-
-fn check_data(findings: &mut Findings, federation: &Federation<'_>, backups: &BackupStatus) {
-    const CHECK: &str = "loss of the data folder";
-    if let Some(error) = &backups.error {
-        let advice = "make sure that `backup.dir` is mounted, is writable and has free space";
-        findings.add("backup schedule", Some(false), error, advice);
-    }
-
-    let Some(last) = &backups.last else {
-        return findings.add(CHECK, None, "not survived without a standby: there is no backup", SCHEDULE);
-    };
-    let backup = format!("the backup of {}", last.created_at);
-    let (problem, advice) = match federation.obstacle() {
-        _ if backups.is_outdated => ("lacks the current keys or members".to_owned(), "causeway backup FILE"),
-        Some(obstacle) => (format!("cannot be started while {obstacle}"), "causeway member list"),
-        None if backups.is_old => ("is old".to_owned(), SCHEDULE),
-        None if last.is_on_data_disk => ("was written to the same disk".to_owned(), "keep it on another machine"),
-        None => {
-            let files = if last.artifacts { "with" } else { "without" };
-            let newer = match backups.escrow_regions.join(" or ") {
-                regions if regions.is_empty() => "are lost".to_owned(),
-                regions => format!("return from {regions}"),
-            };
-            let facts = format!("survived with {backup}, {files} artifacts; newer objects {newer}");
-            return findings.add(CHECK, Some(true), facts, "");
-        }
-    };
-    findings.add(CHECK, None, format!("may not be survived: {backup} {problem}"), advice);
-}
-
-fn check_volumes(findings: &mut Findings, volumes: &[VolumeView]) {
-    let count = volumes.iter().filter(|volume| volume.state == VolumeState::Ready && !volume.shared).count();
-    if count > 0 {
-        let facts = format!("survived only as far as it has a snapshot; volumes on one disk: {count}");
-        findings.add("loss of a volume's disk", None, facts, "see docs/data/volumes.md");
-    }
 }
 
 fn check_partners(findings: &mut Findings, federation: &Federation<'_>) {
@@ -229,8 +200,8 @@ mod tests {
             let federation = Federation::new(members.iter().collect(), 2, &[]);
 
             let mut findings = Findings(Vec::new());
-            check_machine(&mut findings, &federation, &standby);
-            check_data(&mut findings, &federation, &backups);
+            check_machine(&mut findings, &federation, &standby, 0);
+            check_data(&mut findings, federation.obstacle(), &backups);
             check_partners(&mut findings, &federation);
             assert_eq!(Vec::from_iter(findings.0.iter().map(|finding| finding.verdict)), verdicts, "{roles:?}");
         }

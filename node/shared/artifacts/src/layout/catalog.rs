@@ -10,6 +10,7 @@ use adapter_files::store::{Hasher, Naming, ReadError};
 use cpi::ids::ContentDigest;
 use node_storage::encrypted::cipher::PIECE_BYTES;
 use node_storage::encrypted::content::Source;
+use node_storage::encrypted::keys::NodeKeys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
@@ -123,6 +124,13 @@ fn layout_name(digest: &ContentDigest) -> ContentDigest {
     ContentDigest::of(&[b"causeway layout".as_slice(), &digest.0[..]].concat())
 }
 
+impl Table {
+    /// Reads the file of the layout of `digest`. Blocking.
+    pub fn of_file(file: File, keys: &NodeKeys, digest: &ContentDigest) -> io::Result<Self> {
+        Self::read(&Source::sealed(file, keys, &layout_name(digest))?)
+    }
+}
+
 impl ArtifactStore {
     /// Adds a stored layout to the catalog, at startup.
     pub(crate) fn load_layout(&self, digest: &ContentDigest) {
@@ -147,7 +155,7 @@ impl ArtifactStore {
 
     /// The objects are not held. Blocking.
     pub(crate) fn read_table(&self, digest: &ContentDigest) -> io::Result<Table> {
-        Table::read(&self.open_layout(digest)?)
+        Table::of_file(File::open(self.layout_path(digest))?, self.keys(), digest)
     }
 
     /// Opens an artifact, or returns `None` unless it is stored in chunks. Blocking.

@@ -13,14 +13,13 @@ mod window;
 
 pub(crate) use damage::SavedDamage;
 pub(crate) use index::Hold;
-pub(crate) use names::{ID_BYTES, ObjectId, Salt};
+pub(crate) use names::{ID_BYTES, ObjectId, ObjectKeys, Salt};
 pub(crate) use window::Loan;
 
 use crate::room::Promise;
 use crate::upkeep::Proceed;
 use adapter_files::store::{Chunk, ChunkKey, Direct, OBJECT_OVERHEAD_BYTES, ReadError, ReadFault, for_each};
 use index::{Fault, Index, State};
-use names::ObjectKeys;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use node_storage::encrypted::keys::NodeKeys;
 use std::borrow::Cow;

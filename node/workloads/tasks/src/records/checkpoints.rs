@@ -1,11 +1,14 @@
 //! What this node stores about each task's checkpoints.
 
+use super::copies::RUN_SAVES;
+use super::rows::{LEASES, OPEN};
 use super::{TaskRecords, TaskRecordsError};
 use crate::checkpoints::{CheckpointHistory, CheckpointRecord};
-use consensus_core::negotiation::{Attempt, ChargedRun, CheckpointMark};
+use consensus_core::negotiation::{Attempt, ChargedRun, CheckpointMark, LeasePhase, TaskState};
 use consensus_store::{RecordBatch, StoreError};
-use cpi::ids::TaskId;
+use cpi::ids::{ContentDigest, TaskId};
 use node_storage::{Table, tables};
+use std::collections::BTreeSet;
 
 pub(super) const CHECKPOINTS: Table<TaskId, CheckpointRecord> = Table::bincode::<3>(tables::TASK_CHECKPOINTS);
 pub(super) const HISTORY: Table<TaskId, CheckpointHistory> = Table::bincode::<3>(tables::TASK_CHECKPOINT_HISTORY);
@@ -14,6 +17,34 @@ impl TaskRecords {
     /// Reads a task's record, which is empty before its first checkpoint.
     pub(crate) fn checkpoints(&self, task: TaskId) -> Result<CheckpointRecord, TaskRecordsError> {
         Ok(CHECKPOINTS.get(&self.records, &task)?.unwrap_or_default())
+    }
+
+    /// The checkpoints that this node keeps for running tasks, as their custodian or provider. Leaves out the rows that
+    /// cannot be read. Blocking.
+    pub fn running_checkpoints(&self) -> BTreeSet<(TaskId, ContentDigest)> {
+        let is_running = |task: &TaskId| matches!(self.custody(*task), Ok(Some(it)) if it.state == TaskState::Running);
+        let mut tasks: BTreeSet<TaskId> = OPEN.rows(&self.records).keys().flatten().filter(is_running).collect();
+
+        let leases = LEASES.rows(&self.records).values().flatten();
+        tasks.extend(leases.filter(|lease| lease.phase == LeasePhase::Started).map(|lease| lease.attempt.task));
+
+        let mut checkpoints = BTreeSet::new();
+        for task in tasks {
+            let mut digests = BTreeSet::new();
+            for (_, saves) in RUN_SAVES.rows(&self.records).within(&task).flatten() {
+                digests.extend(saves.digests());
+            }
+            digests.extend(self.checkpoint_history(task).unwrap_or_default().earlier.iter().map(|it| it.digest));
+
+            let record = self.checkpoints(task).unwrap_or_default();
+            match record.stored {
+                // It is an input too.
+                Some(stored) if record.is_shared => digests.retain(|digest| *digest != stored.digest),
+                stored => digests.extend(stored.map(|stored| stored.digest)),
+            }
+            checkpoints.extend(digests.into_iter().map(|digest| (task, digest)));
+        }
+        checkpoints
     }
 
     /// The holder's record of a run with charging terms. Its checkpoint is the later of the holder's and this node's.

@@ -1,0 +1,118 @@
+//! A backup with default settings brings back what has no other copy.
+
+use super::backup::{back_up, lose, restore, start};
+use crate::money::tariffs::{cli, prints};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, files_below, output, shell_task, submit};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+const DATASET_BYTES: u64 = 12 << 20;
+
+fn put_dataset(ring: &Ring, name: &str, options: &str) -> Vec<u8> {
+    let folder = ring.folder().join(name);
+    let content: Vec<u8> = (0..DATASET_BYTES / 32).flat_map(|_| rand::random::<[u8; 32]>()).collect();
+    std::fs::create_dir(&folder).unwrap();
+    std::fs::write(folder.join("words"), &content).unwrap();
+
+    prints(ring, 0, format!("data put {name} {} {options}", folder.display()).trim_end(), 0, "");
+    content
+}
+
+async fn assert_dataset(ring: &Ring, name: &str, content: &[u8]) {
+    let folder = ring.folder().join(format!("{name}-fetched"));
+    let get = format!("data get {name} {}", folder.display());
+    ring.wait_until("the dataset is read", || async { cli(ring, 0, &get).0 == 0 }).await;
+    assert!(std::fs::read(folder.join("words")).unwrap() == content);
+}
+
+async fn run_with_volume(ring: &Ring, name: &str, script: &str) -> Value {
+    let mut document = shell_task(name, script, &[]);
+    document["volumes"] = json!(["notes:v"]);
+
+    let client = ring.client(0).unwrap();
+    let task = submit(&client, &document, name).await.unwrap();
+    ended(&client, task["id"].as_str().unwrap(), WAIT_TIMEOUT).await.unwrap()
+}
+
+fn backups_in(folder: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::from_iter(folder.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "tar"));
+    files.sort();
+    files
+}
+
+async fn lose_and_recover(ring: &mut Ring, file: &Path) {
+    lose(ring, 0);
+    restore(ring, 0, file);
+    prints(ring, 0, &format!("registry recover --yes --config {}", ring.nodes[0].config.display()), 0, "");
+    start(ring, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scheduled_backups_share_a_dataset_a_result_and_a_volume_and_bring_them_back() {
+    let mount = tempfile::tempdir().unwrap();
+    let folder = mount.path().join("backups");
+    std::fs::create_dir(&folder).unwrap();
+    let extra = format!("[backup]\ndir = '{}'\nevery_s = 2\nkeep = 3\n", folder.display());
+    let mut ring = Ring::start(RingOptions { nodes: 1, extra, ..RingOptions::default() }).await.unwrap();
+
+    let corpus = put_dataset(&ring, "corpus", "");
+    prints(&ring, 0, "volume create notes --size 16MiB", 0, "ready");
+    let task = run_with_volume(&ring, "write", "echo noted > v/text; ln -s text v/link; echo weights > out").await;
+
+    // The backups that began before the task's end are rotated out.
+    let earlier = backups_in(&folder);
+    ring.wait_until("a rotation", || async { backups_in(&folder).iter().all(|it| !earlier.contains(it)) }).await;
+    ring.wait_until("three backups", || async { backups_in(&folder).len() >= 3 }).await;
+    let status = ring.wait_for(0, "/v1/backups", |status| status["unsaved_files"] == 0).await;
+    assert_eq!(status["last"]["volumes"], status["local_volumes"], "{status}");
+
+    ring.nodes[0].stop().await.unwrap();
+    let size = |file: PathBuf| file.metadata().unwrap().len();
+    let shared_bytes: u64 = files_below(&folder.join("r0.chunks")).into_iter().map(size).sum();
+    assert!((DATASET_BYTES..DATASET_BYTES * 5 / 4).contains(&shared_bytes), "{shared_bytes}");
+
+    // The folder may be mounted elsewhere on the new machine.
+    let moved = mount.path().join("moved");
+    std::fs::rename(&folder, &moved).unwrap();
+    let newest = backups_in(&moved).pop().unwrap();
+    prints(&ring, 0, &format!("restore {} --drill", newest.display()), 0, "passed");
+
+    let alone = mount.path().join("alone.tar");
+    std::fs::copy(&newest, &alone).unwrap();
+    prints(&ring, 0, &format!("restore {} --check", alone.display()), 1, "--allow-missing");
+
+    start(&mut ring, 0).await;
+    lose_and_recover(&mut ring, &newest).await;
+    assert_dataset(&ring, "corpus", &corpus).await;
+    assert_eq!(output(&ring.client(0).unwrap(), &task, "out").await.unwrap(), b"weights\n");
+
+    let task = run_with_volume(&ring, "read", "echo again >> v/text && xargs < v/link > out").await;
+    assert_eq!(output(&ring.client(0).unwrap(), &task, "out").await.unwrap(), b"noted again\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dataset_is_left_out_only_while_a_connected_region_has_a_copy() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let backup_bytes = |ring: &Ring, options: &[&str]| back_up(ring, 0, options).metadata().unwrap().len();
+
+    let copied = put_dataset(&ring, "copied", "");
+    let single = put_dataset(&ring, "single", "--copies 1");
+    prints(&ring, 0, "data copy copied --to r1", 0, "");
+    ring.wait_for(0, "/v1/backups", |status| status["unsaved_bytes"].as_u64().unwrap() < 2 * DATASET_BYTES).await;
+    assert!(backup_bytes(&ring, &["--artifacts"]) > 2 * DATASET_BYTES);
+
+    ring.nodes[1].stop().await.unwrap();
+    ring.wait_for(0, "/v1/members/r1", |member| member["connection"] != "connected").await;
+    assert!(backup_bytes(&ring, &[]) > 2 * DATASET_BYTES);
+
+    start(&mut ring, 1).await;
+    ring.all_see_all().await.unwrap();
+    let file = back_up(&ring, 0, &[]);
+    assert!((DATASET_BYTES..2 * DATASET_BYTES).contains(&file.metadata().unwrap().len()));
+    prints(&ring, 0, &format!("restore {} --drill", file.display()), 0, "elsewhere");
+
+    lose_and_recover(&mut ring, &file).await;
+    assert_dataset(&ring, "single", &single).await;
+    assert_dataset(&ring, "copied", &copied).await;
+}
