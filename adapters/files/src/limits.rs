@@ -39,8 +39,10 @@ pub enum Limit {
     OpenFiles,
     /// `max_runtime`, in ms.
     Time,
-    /// One log stream, in bytes.
+    /// The operator's cap on one log stream, in bytes.
     Log,
+    /// The storage that the files have left no room in for the whole logs, in bytes.
+    LogStorage,
     /// The time between SIGTERM and SIGKILL, in ms.
     GracePeriod,
     /// A limit of a later release.
@@ -122,6 +124,11 @@ impl fmt::Display for LimitHit {
                 "a log exceeded the region's `log_bytes_max`{of}, so its middle is left out: write long output to a \
                 file and name it in --fetch (`outputs`)"
             ),
+            Limit::LogStorage => write!(
+                f,
+                "the logs did not fit beside the run's files in the `storage`{of}, so the middle of a log is left \
+                out: {STORAGE}"
+            ),
             Limit::GracePeriod if self.is_capped => write!(
                 f,
                 "the program was killed at the end of its grace period{of}, and could not have had a longer one: make \
@@ -179,7 +186,7 @@ impl LimitsHit {
         let hit = LimitHit::new(limit, value).with_asked_grace(self.asked_grace_ms);
         self.hits.push(hit);
         // A long log has a marker at its gap, and the time limit is always the run's reason.
-        (!matches!(limit, Limit::Log | Limit::Time)).then(|| hit.to_string())
+        (!matches!(limit, Limit::Log | Limit::LogStorage | Limit::Time)).then(|| hit.to_string())
     }
 
     /// Whether the run has hit `limit`.
@@ -197,7 +204,8 @@ impl LimitsHit {
         if reason.code == ReasonCode::Cancelled {
             return reason;
         }
-        let hits = self.hits.iter().filter(|hit| hit.limit != Limit::Log).map(LimitHit::to_string);
+        let hits = self.hits.iter().filter(|hit| !matches!(hit.limit, Limit::Log | Limit::LogStorage));
+        let hits = hits.map(LimitHit::to_string);
         let parts: Vec<_> = [reason.detail].into_iter().filter(|detail| !detail.is_empty()).chain(hits).collect();
         Reason::new(reason.code, parts.join("; "))
     }

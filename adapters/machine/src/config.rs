@@ -41,7 +41,7 @@ pub struct LocalConfig {
     /// Refuse runs unless both a dedicated user id (or user namespace) and Landlock are available. Default false: one
     /// of the two is enough.
     pub isolation_required: bool,
-    /// Maximum bytes kept of each of a run's two streams; the rest is replaced by a marker. Default 64 MiB.
+    /// Maximum bytes kept of each of a run's two streams. Default 0: they are whole while the task's storage has room.
     pub log_bytes_max: u64,
     /// Maximum processes and threads per run. Default 4,096. From that value up, a run gets at least 512 per core.
     pub processes_max: u32,
@@ -79,7 +79,7 @@ impl LocalConfig {
             cgroup_parent: "causeway".into(),
             read_paths: Vec::new(),
             isolation_required: false,
-            log_bytes_max: 64 << 20,
+            log_bytes_max: 0,
             processes_max: 4096,
             time_limit_grace_ms: 5000,
             networks: BTreeMap::new(),

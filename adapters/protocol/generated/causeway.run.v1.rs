@@ -1080,7 +1080,7 @@ pub struct Order {
     /// The command is killed if it exceeds this; 0 for no limit.
     #[prost(uint64, tag = "8")]
     pub memory_bytes: u64,
-    /// Per stream; the rest is truncated.
+    /// What each stream keeps in any case, of its beginning and its end.
     #[prost(uint64, tag = "9")]
     pub log_bytes_max: u64,
     #[prost(uint64, tag = "10")]
@@ -1095,6 +1095,9 @@ pub struct Order {
     pub output_bytes_max: u64,
     #[prost(message, optional, tag = "14")]
     pub role: ::core::option::Option<super::super::adapter::v1::RunRole>,
+    /// The logs keep more than `log_bytes_max` while they and the command's files together fit in this.
+    #[prost(uint64, tag = "20")]
+    pub log_storage_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Volume {

@@ -31,7 +31,7 @@ pub struct GatewayConfig {
     pub tls: Option<GatewayTls>,
     /// Allows plain HTTP on a non-loopback address, which exposes tokens and data on the network.
     pub insecure: bool,
-    /// Bytes of each log that a run may write.
+    /// Bytes that are kept of each log stream. 0: logs are whole while the task's storage has room.
     pub log_bytes_max: u64,
     /// Maximum total size of a run's outputs, in bytes.
     pub output_bytes_max: u64,
@@ -54,7 +54,7 @@ impl GatewayConfig {
             advertise: None,
             tls: None,
             insecure: false,
-            log_bytes_max: 64 << 20,
+            log_bytes_max: 0,
             output_bytes_max: 1 << 44,
             runs_max: 100_000,
             linger_ms: 600_000,

@@ -1,27 +1,17 @@
-//! The logs at the gateway: stores what runners send, and reads those of a run on several servers as one.
+//! The logs at the gateway: reads those of a run on several servers, one rank at a time or as one.
 
 use crate::gateway::RunnerGateway;
 use crate::record::GatewayFolder;
 use adapter_contract::contract::{AdapterError, LogChunk, LogStream, RunKey, RunState};
 use adapter_contract::sync::lock;
 use adapter_files::log::gang::JoinedRead;
-use adapter_files::log::{self, LogFile, Part};
+use adapter_files::log::{self, Part};
 use cpi::reason::ReasonCode;
-use std::fs::File;
 use std::io;
-use std::path::Path;
 use std::time::Duration;
 
 /// A runner that has sent no piece for this long is no longer sending a file.
 const PIECE_PAUSE_MAX: Duration = Duration::from_secs(2);
-
-/// Adds a runner's piece to the log at `path`, skipping bytes that are already stored.
-pub(super) fn append(path: &Path, offset: u64, bytes: &[u8], bytes_max: u64) -> io::Result<()> {
-    // A reconnected runner may resend bytes that its old connection is still delivering.
-    let lock = File::options().create(true).append(true).open(path)?;
-    lock.lock()?;
-    LogFile::open(path, bytes_max)?.copy(offset, bytes)
-}
 
 /// Reads a chunk of an ended gang's logs: rank 0's log, then each other non-empty log under a heading.
 pub(super) fn read_logs(

@@ -3,8 +3,6 @@
 use super::{App, announced, parts, publish, shown_certificate};
 use anyhow::Context as _;
 use async_trait::async_trait;
-use consensus_core::negotiation::LeasePhase;
-use futures::FutureExt as _;
 use node_alerts::{Alerts, Fault};
 use node_api::system::Check;
 use node_config::Config;
@@ -86,24 +84,14 @@ pub(super) async fn until_active(config: &Config, standby: &Standby) -> anyhow::
 
 /// Gives the pair what it needs from the region, and starts its tasks once there is a standby.
 pub(super) async fn feature(app: &mut App) -> anyhow::Result<()> {
-    let (standby, placement) = (app.get::<Standby>()?, app.placement()?);
-    let for_runs = placement.clone();
-    let local_runs = move || {
-        let placement = for_runs.clone();
-        async move {
-            let pools = placement.plugins.backends().pools_of("local");
-            let runs = placement.negotiation.runs().await.unwrap_or_default();
-            runs.iter().filter(|run| run.phase != LeasePhase::Ended && pools.contains(&run.pool)).count()
-        }
-        .boxed()
-    };
+    let standby = app.get::<Standby>()?;
     let ip_of = |address: &String| address.split('/').nth(2)?.parse::<IpAddr>().ok();
     let listening = app.mesh.listening();
     let own = listening.iter().filter(|address| !parts::is_loopback(address)).find_map(ip_of);
     standby.set_region(Region {
         registry: app.registry.clone(),
         audit: app.get().ok(),
-        local_runs: Box::new(local_runs),
+        dependencies: app.get()?,
         ip: own.or_else(|| announced(&app.config, &listening).iter().find_map(ip_of)),
         runtime: tokio::runtime::Handle::current(),
     });

@@ -26,6 +26,14 @@ pub(super) async fn a_sweep_is_fetched_later_and_sorted_by_its_own_results(ring:
     assert_eq!(table.split_whitespace().collect::<Vec<_>>(), ["LR", "LOSS", "0.1", "4", "0.1", "5", "0.1", "-"]);
     ring.wait_for_output(0, "cost", "train.sh").await;
 
+    // Metrics outlast a deletion, even if nobody has read them before it. A purge erases them for good.
+    std::fs::write(folder.path().join("score.sh"), r#"echo '{"score": 7}' > metrics.json"#).unwrap();
+    cli("run --name scored --fetch metrics.json -- sh score.sh", 0);
+    for (flag, has_metrics) in [("", true), ("", true), (" --purge", false), ("", false)] {
+        cli(&format!("result delete scored --yes{flag}"), 0);
+        assert_eq!(cli("ps -o json", 0).contains("\"score\""), has_metrics, "after a deletion with {flag:?}");
+    }
+
     // The local state must not reach a new run, and a resumed one needs no option again.
     let script = r#"mkdir -p state; echo $1 >> state/steps; echo "{\"steps\": $(wc -l < state/steps)}" > metrics.json"#;
     std::fs::write(folder.path().join("fit.sh"), script).unwrap();

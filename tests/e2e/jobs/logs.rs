@@ -196,6 +196,34 @@ async fn a_log_outlives_its_provider_and_a_restart_of_the_origin() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_is_whole_while_the_storage_has_room() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let client = ring.client(0).unwrap();
+    let run = async |name: &str, script: &str| {
+        let mut task = task(script);
+        task["resources"]["storage"] = json!("16MiB");
+        task["max_runtime"] = json!("10m");
+        submit(&client, &task, name).await.unwrap()["id"].as_str().unwrap().to_owned()
+    };
+    let whole: String = (1..=8000).map(|line| format!("{line:0999}\n")).collect();
+
+    let id = run("fits", "seq -f %0999.0f 8000").await;
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
+    assert!(cli(&ring, &format!("task logs {id}")).0 == whole);
+
+    // The log gives way to the files, and the run goes on.
+    let id = run("crowded", "seq -f %0999.0f 8000; head -c 14000000 /dev/zero > big; await a").await;
+    let is_cut = || async { cli(&ring, &format!("task logs {id} --stdout")).0.contains("bytes are left out here") };
+    ring.wait_until("the log has lost its middle", is_cut).await;
+    release(&ring, "a");
+
+    let status = ended(&client, &id, WAIT_TIMEOUT).await.unwrap();
+    assert!(status["state"] == "succeeded" && status.to_string().contains("raise --storage"), "{status}");
+    let log = cli(&ring, &format!("task logs {id}")).0;
+    assert!(log.starts_with(&whole[..500_000]) && log.ends_with(&whole[6_000_000..]) && log.len() < 3_000_000);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logs_read_the_same_from_another_region_during_and_after_a_run() {
     let extra = format!("[adapters.local]\nlog_bytes_max = {LIMIT}\n");
     let ring = Ring::start(RingOptions { nodes: 2, extra, ..RingOptions::default() }).await.unwrap();

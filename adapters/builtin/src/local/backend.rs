@@ -97,7 +97,7 @@ impl Backend for LocalBackend {
                 "cache_bytes": { "type": "integer", "minimum": 0,
                     "description": "The size of the cache of datasets. Default: half of the disk." },
                 "isolation_required": { "type": "boolean", "default": false },
-                "log_bytes_max": { "type": "integer", "minimum": 1 },
+                "log_bytes_max": { "type": "integer", "minimum": 0 },
                 "network": { "enum": ["host", "none", "outbound"], "default": "host",
                     "description": "What the runs of all pools can reach." },
                 "filter_syscalls": { "type": "boolean", "default": false,

@@ -9,7 +9,7 @@
 //!   cancel             a cancellation that arrived before the supervisor was listening
 //!   renewed            likewise a renewal: the end of the lease, in ms on the boot clock
 //!   interrupted        the cancellation came from the machine's shutdown
-//!   stdout stderr      size-limited logs
+//!   stdout stderr      the logs (`adapter_files::log`)
 //!   preparing          exists until the command starts, if slow steps come before it
 //!   progress           what such a step is doing
 //!   usage.json         the latest sample of its cores, memory and disk

@@ -1,7 +1,8 @@
-//! A size-limited log on disk that keeps its beginning and its end.
+//! A log on disk whose middle can be deleted.
 //!
-//! The file `NAME` holds the first half of the limit. The rest goes into files `NAME.OFFSET` of an eighth each, of which
-//! the newest four are kept. Offsets count everything that was written, so they never change.
+//! A log always keeps a certain size. The file `NAME` holds the first half of that. The rest goes into segments named
+//! `NAME.OFFSET`, of which the oldest can be deleted while the others make up about the second half. Offsets count
+//! everything that was written, so they never change.
 
 use adapter_contract::contract::LogChunk;
 use std::fs::{self, File};
@@ -10,7 +11,10 @@ use std::path::{Path, PathBuf};
 
 /// Smaller limits are raised to this, so that a gap is always longer than its marker.
 const LIMIT_MIN: u64 = 4096;
-const TAIL_SEGMENTS: usize = 4;
+/// The segments of the smallest tail.
+const TAIL_SEGMENTS: u64 = 4;
+/// A segment is about this fraction of a long tail, so that a terabyte takes only some hundred files.
+const LONG_TAIL_SEGMENTS: u64 = 32;
 
 /// Returns the text that stands for `bytes` bytes which were left out of a log.
 pub fn gap_marker(bytes: u64) -> String {
@@ -18,7 +22,7 @@ pub fn gap_marker(bytes: u64) -> String {
 }
 
 /// Appends to a log. There is one writer at a time, and any number of readers.
-pub struct LogFile {
+pub(super) struct LogFile {
     path: PathBuf,
     head_bytes: u64,
     segment_bytes: u64,
@@ -27,19 +31,21 @@ pub struct LogFile {
     /// The last file, opened at the first write.
     file: Option<File>,
     length: u64,
+    has_new_segment: bool,
 }
 
 impl LogFile {
     /// Opens a log to append to it. Nothing is created before the first write.
-    pub fn open(path: &Path, bytes_max: u64) -> io::Result<Self> {
-        let bytes_max = bytes_max.max(LIMIT_MIN);
+    pub fn open(path: &Path, kept_bytes: u64) -> io::Result<Self> {
+        let kept_bytes = kept_bytes.max(LIMIT_MIN);
         Ok(Self {
             path: path.to_owned(),
-            head_bytes: bytes_max / 2,
-            segment_bytes: bytes_max.div_ceil(2 * TAIL_SEGMENTS as u64),
+            head_bytes: kept_bytes / 2,
+            segment_bytes: kept_bytes.div_ceil(2 * TAIL_SEGMENTS),
             segments: segments(path)?,
             file: None,
             length: length(path)?,
+            has_new_segment: false,
         })
     }
 
@@ -48,12 +54,40 @@ impl LogFile {
         self.length
     }
 
-    /// Appends bytes, and deletes the oldest part of the tail if the limit requires it.
+    /// The bytes that are on the disk.
+    pub fn stored_bytes(&self) -> u64 {
+        self.segments.first().map_or(self.length, |first| self.head_bytes.min(*first) + (self.length - first))
+    }
+
+    /// Whether the tail is long enough without its oldest segment.
+    pub fn can_shrink(&self) -> bool {
+        self.segments.get(1).is_some_and(|second| self.length - second > (TAIL_SEGMENTS - 1) * self.segment_bytes)
+    }
+
+    /// Deletes the oldest segment. It must not be the only one.
+    pub fn shrink(&mut self) -> io::Result<()> {
+        found(fs::remove_file(segment(&self.path, self.segments[0])))?;
+        self.segments.remove(0);
+        Ok(())
+    }
+
+    /// Whether a segment was started since the last call.
+    pub fn take_new_segment(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_segment)
+    }
+
+    /// The offset at which the last file is full. A segment is a multiple of `segment_bytes`, so it holds whole marks.
+    fn end_of_last_file(&self) -> u64 {
+        let Some((first, last)) = self.segments.first().zip(self.segments.last()) else { return self.head_bytes };
+        let wanted = ((last - first) / LONG_TAIL_SEGMENTS).max(self.length - last).max(1);
+        last.saturating_add(wanted.next_multiple_of(self.segment_bytes))
+    }
+
     pub fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            let end = self.segments.last().map_or(self.head_bytes, |start| start.saturating_add(self.segment_bytes));
+            let end = self.end_of_last_file();
             if self.length >= end {
-                self.start_segment(self.length, TAIL_SEGMENTS - 1)?;
+                self.start_segment(self.length)?;
                 continue;
             }
             let file = match &mut self.file {
@@ -82,20 +116,21 @@ impl LogFile {
                 let message = format!("a piece at offset {offset} does not follow the {} bytes so far", self.length);
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
             }
-            self.start_segment(offset, 0)?;
+            self.start_segment(offset)?;
+            while self.segments.len() > 1 {
+                self.shrink()?;
+            }
         }
         let known = usize::try_from(self.length - offset).unwrap_or(usize::MAX);
         self.append(bytes.get(known..).unwrap_or_default())
     }
 
-    fn start_segment(&mut self, offset: u64, keep: usize) -> io::Result<()> {
+    fn start_segment(&mut self, offset: u64) -> io::Result<()> {
         // Create first, so that a reader never sees the log shrink.
         self.file = Some(File::options().create(true).append(true).open(segment(&self.path, offset))?);
         self.length = offset;
         self.segments.push(offset);
-        while self.segments.len() > keep + 1 {
-            fs::remove_file(segment(&self.path, self.segments.remove(0)))?;
-        }
+        self.has_new_segment = true;
         Ok(())
     }
 }
@@ -139,6 +174,12 @@ pub fn length(path: &Path) -> io::Result<u64> {
     }
 }
 
+/// Returns how many bytes of a log are on the disk.
+pub(super) fn stored_bytes(path: &Path) -> io::Result<u64> {
+    let tail = segments(path)?.into_iter().map(|start| size(&segment(path, start)));
+    tail.chain([size(path)]).sum()
+}
+
 /// Flushes a log's files to the disk.
 pub fn sync(path: &Path) -> io::Result<()> {
     for path in segments(path)?.into_iter().map(|start| segment(path, start)).chain([path.to_owned()]) {
@@ -155,8 +196,10 @@ pub fn read_kept(path: &Path, offset: u64, bytes_max: usize) -> io::Result<(u64,
         let tail = segments(path)?;
         let mut files = vec![(0, path.to_owned())];
         files.extend(tail.into_iter().map(|start| (start, segment(path, start))));
+        let passed = files.partition_point(|(start, _)| *start <= offset).saturating_sub(1);
+
         let (mut from, mut bytes) = (offset, Vec::new());
-        for (start, file) in files {
+        for (start, file) in files.into_iter().skip(passed) {
             let Some(mut file) = found(File::open(file))? else {
                 if start > 0 && bytes.is_empty() {
                     continue 'list;

@@ -1,22 +1,26 @@
-//! The logs of a run: two size-limited streams with masked secrets, and an index of their times.
+//! The logs of a run: two streams with masked secrets, and an index of their times.
 
 mod escapes;
 mod file;
 pub mod gang;
 mod gaps;
 mod index;
+mod limit;
 mod mask;
 #[cfg(test)]
 mod tests;
 
-pub use file::{LogFile, gap_marker, length, read, read_kept, sync};
+pub use file::{gap_marker, length, read, read_kept, sync};
 pub use gaps::{GAPS, Gaps, Located};
 pub use index::{INDEX, Mark, Part, STREAMS, index_bytes_max, is_stream, name};
+pub use limit::LogLimit;
 
 use adapter_contract::contract::{LogChunk, LogStream};
+use file::LogFile;
 use mask::Masker;
+use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Writes to one stream within this time share a mark, in ms.
@@ -26,30 +30,53 @@ const MARK_INTERVAL_MS: u64 = 10;
 ///
 /// Writing never fails: what the disk refuses is dropped, and the run continues.
 pub struct LogWriter {
-    streams: [LogFile; 2],
+    folder: PathBuf,
+    limit: LogLimit,
+    /// In the order of [`Part::ALL`].
+    logs: [LogFile; 3],
+    /// What the run's files take of its storage.
+    file_bytes: u64,
     maskers: [Masker; 2],
-    /// `None` after a write error, which may have left part of a mark.
-    index: Option<LogFile>,
+    /// False after a write error, which may have left part of a mark.
+    has_index: bool,
     /// The stream and the time of the last mark.
     marked: Option<(LogStream, u64)>,
 }
 
 impl LogWriter {
-    /// Opens the logs in `folder`, to append to them. Each stream keeps at most `bytes_max`. The values in `secrets`
-    /// are replaced with `***`, also in their usual escaped forms.
+    /// Opens the logs in `folder`, to append to them. The values in `secrets` are replaced with `***`, also in their
+    /// usual escaped forms.
     pub fn open<S: AsRef<[u8]>>(
         folder: &Path,
-        bytes_max: u64,
+        limit: LogLimit,
         secrets: impl IntoIterator<Item = S>,
     ) -> io::Result<Self> {
-        let [stdout, stderr] = STREAMS.map(|stream| LogFile::open(&folder.join(name(stream)), bytes_max));
         let masker = Masker::new(secrets);
         Ok(Self {
-            streams: [stdout?, stderr?],
+            folder: folder.to_owned(),
+            limit,
+            logs: limit.open_all(folder)?,
+            file_bytes: 0,
             maskers: [masker.clone(), masker],
-            index: Some(LogFile::open(&folder.join(INDEX), index_bytes_max(bytes_max))?),
+            has_index: true,
             marked: None,
         })
+    }
+
+    /// Takes what the run's files use of its storage, and makes room for them.
+    pub fn set_file_bytes(&mut self, bytes: u64) {
+        self.file_bytes = bytes;
+        self.trim();
+    }
+
+    /// Whether the logs hold more than they keep in any case, so that the size of the run's files matters.
+    pub fn can_shrink(&self) -> bool {
+        self.logs.iter().any(LogFile::can_shrink)
+    }
+
+    /// Whether a stream has lost its middle.
+    pub fn is_cut(&self) -> bool {
+        self.logs[..STREAMS.len()].iter().any(|log| log.stored_bytes() < log.length())
     }
 
     /// Appends to a stream. Bytes that may be the start of a secret wait for the next write, or for [`Self::finish`].
@@ -67,7 +94,8 @@ impl LogWriter {
 
     /// Returns how many bytes were written to stdout, stderr and the index.
     pub fn lengths(&self) -> [u64; 3] {
-        [self.streams[0].length(), self.streams[1].length(), self.index.as_ref().map_or(0, LogFile::length)]
+        let [stdout, stderr, index] = self.logs.each_ref().map(LogFile::length);
+        [stdout, stderr, if self.has_index { index } else { 0 }]
     }
 
     fn write_at(&mut self, stream: LogStream, bytes: &[u8], now_ms: u64) {
@@ -87,11 +115,41 @@ impl LogWriter {
         // The mark goes first, so that a reader who sees the bytes finds their mark.
         if self.marked.is_none_or(|(last, at_ms)| last != stream || now_ms.abs_diff(at_ms) >= MARK_INTERVAL_MS) {
             self.marked = Some((stream, now_ms));
-            let mark = Mark { at_ms: now_ms, offsets: self.streams.each_ref().map(LogFile::length) };
-            self.index.take_if(|index| index.append(&mark.encode()).is_err());
+            let [stdout, stderr, index] = &mut self.logs;
+            let mark = Mark { at_ms: now_ms, offsets: [stdout.length(), stderr.length()] };
+            self.has_index = self.has_index && index.append(&mark.encode()).is_ok();
         }
-        let _ = self.streams[stream as usize].append(bytes);
+        let _ = self.logs[stream as usize].append(bytes);
+
+        if self.logs.each_mut().map(LogFile::take_new_segment).contains(&true) {
+            self.trim();
+        }
     }
+
+    /// What cannot be deleted now is tried again at the next segment.
+    fn trim(&mut self) {
+        let _ = self.limit.trim(&self.folder, &mut self.logs, self.file_bytes);
+    }
+}
+
+/// Adds a piece of another machine's log to the copy in `folder`. Bytes that the copy has are skipped. A piece beyond its
+/// end replaces its tail, and is refused until its beginning is complete.
+pub fn copy(folder: &Path, limit: LogLimit, part: Part, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    // A sender that has reconnected may resend bytes that its old connection is still delivering.
+    let lock = File::options().create(true).append(true).open(folder.join(part.name()))?;
+    lock.lock()?;
+
+    let mut log = limit.open(folder, part)?;
+    log.copy(offset, bytes)?;
+    if log.take_new_segment() {
+        limit.trim(folder, &mut limit.open_all(folder)?, 0)?;
+    }
+    Ok(())
+}
+
+/// Returns what the logs in `folder` take on the disk.
+pub fn stored_bytes(folder: &Path) -> io::Result<u64> {
+    Part::ALL.into_iter().map(|part| file::stored_bytes(&folder.join(part.name()))).sum()
 }
 
 fn now_ms() -> u64 {

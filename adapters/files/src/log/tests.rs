@@ -6,6 +6,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use std::fs;
 
 const LIMIT: u64 = 4096;
+const CAP: LogLimit = LogLimit { kept_bytes: LIMIT, storage_bytes: 0, free_bytes_min: 0 };
 const SECRETS: [&str; 3] = ["abab", "abba\n", "babbab"];
 
 /// Masks a whole stream in the obvious way: each run of overlapping values becomes one mask.
@@ -54,15 +55,13 @@ fn any_writes_keep_both_ends_masked_and_within_the_limit() {
         let random = &mut StdRng::seed_from_u64(seed);
         let (folder, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (original, copied) = (folder.path().join("stdout"), copies.path().join("stdout"));
-        let mut writer = LogWriter::open(folder.path(), LIMIT, SECRETS).unwrap();
-        let copy = || {
-            // Reopened each time, as after a reconnection.
-            let mut copy = LogFile::open(&copied, LIMIT).unwrap();
-            while let (offset, bytes) = read_kept(&original, copy.length(), 700).unwrap()
+        let mut writer = LogWriter::open(folder.path(), CAP, SECRETS).unwrap();
+        let update_copy = || {
+            while let (offset, bytes) = read_kept(&original, length(&copied).unwrap(), 700).unwrap()
                 && !bytes.is_empty()
             {
-                copy.copy(offset, &bytes).unwrap();
-                copy.copy(offset, &bytes).unwrap();
+                copy(copies.path(), CAP, Part::ALL[0], offset, &bytes).unwrap();
+                copy(copies.path(), CAP, Part::ALL[0], offset, &bytes).unwrap();
             }
         };
         let mut written = [Vec::new(), Vec::new()];
@@ -74,11 +73,11 @@ fn any_writes_keep_both_ends_masked_and_within_the_limit() {
             writer.write_at(stream, &bytes, now_ms);
             written[stream as usize].extend(bytes);
             if random.random_bool(0.03) {
-                copy();
+                update_copy();
             }
         }
         writer.finish();
-        copy();
+        update_copy();
         for (stream, written) in STREAMS.into_iter().zip(&written) {
             assert_keeps_both_ends(&folder.path().join(name(stream)), &masked(written), LIMIT as usize * 3 / 8, random);
         }
@@ -91,7 +90,7 @@ fn any_writes_keep_both_ends_masked_and_within_the_limit() {
 #[test]
 fn the_index_marks_each_change_of_stream_and_time() {
     let folder = tempfile::tempdir().unwrap();
-    let mut writer = LogWriter::open(folder.path(), LIMIT, [""; 0]).unwrap();
+    let mut writer = LogWriter::open(folder.path(), CAP, [""; 0]).unwrap();
     for (stream, text, now_ms) in [(0, "a", 100), (0, "b", 101), (1, "c", 102), (0, "d", 102), (0, "e", 200)] {
         writer.write_at(STREAMS[stream], text.as_bytes(), now_ms);
     }
@@ -112,6 +111,59 @@ fn only_the_possible_start_of_a_secret_is_held_back() {
 #[test]
 fn a_copy_refuses_a_gap_in_its_beginning() {
     let folder = tempfile::tempdir().unwrap();
-    let mut copy = LogFile::open(&folder.path().join("stdout"), LIMIT).unwrap();
-    assert_eq!(copy.copy(1, b"x").unwrap_err().kind(), io::ErrorKind::InvalidInput);
+    assert_eq!(copy(folder.path(), CAP, Part::ALL[0], 1, b"x").unwrap_err().kind(), io::ErrorKind::InvalidInput);
+}
+
+#[test]
+fn logs_are_whole_until_the_files_need_the_storage() {
+    let random = &mut StdRng::seed_from_u64(1);
+    let (folder, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (stdout, limit) = (folder.path().join("stdout"), LogLimit { storage_bytes: 1 << 20, ..CAP });
+    let mut writer = LogWriter::open(folder.path(), limit, [""; 0]).unwrap();
+
+    let mut written = Vec::new();
+    for number in 0..5000 {
+        let line = format!("{number:0149}\n");
+        writer.write_at(STREAMS[0], line.as_bytes(), number * 10);
+        copy(copies.path(), limit, Part::ALL[0], written.len() as u64, line.as_bytes()).unwrap();
+        written.extend(line.bytes());
+    }
+    assert!(!writer.is_cut() && read_all(&stdout, random) == written);
+    assert!(read_all(&copies.path().join("stdout"), random) == written);
+    assert!(fs::read_dir(copies.path()).unwrap().count() < 200, "segments grow with the log");
+
+    // The logs give up only what the files need, and the index still has whole marks.
+    writer.set_file_bytes(512 << 10);
+    assert!(writer.is_cut() && (480 << 10..=512 << 10).contains(&stored_bytes(folder.path()).unwrap()));
+    let marks = read_index(folder.path(), index_bytes_max(LIMIT) / 2, Mark::BYTES, true).unwrap();
+    let mark = Mark::decode(&marks.bytes).next().unwrap();
+    assert_eq!(mark.offsets, [mark.at_ms * 15, 0]);
+
+    // Both ends outlast a full storage.
+    writer.set_file_bytes(u64::MAX);
+    let (kept, half) = (read_all(&stdout, random), LIMIT as usize / 2);
+    assert!(kept.starts_with(&written[..half]) && kept.ends_with(&written[written.len() - half * 3 / 4..]));
+    assert!(stored_bytes(folder.path()).unwrap() < 64 << 10);
+}
+
+#[test]
+fn logs_and_their_copies_stay_within_the_storage_and_the_disk() {
+    let roomy = LogLimit { storage_bytes: 64 << 10, ..CAP };
+    for (limit, expected) in
+        [(roomy, 60 << 10..68 << 10), (LogLimit { free_bytes_min: u64::MAX, ..roomy }, 1..10 << 10)]
+    {
+        let (folder, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut writer = LogWriter::open(folder.path(), limit, [""; 0]).unwrap();
+        for stream in STREAMS {
+            for number in 0..200 {
+                writer.write_at(stream, &[b'x'; 1000], 0);
+                copy(copies.path(), limit, Part::Stream(stream), number * 1000, &[b'x'; 1000]).unwrap();
+            }
+        }
+
+        for folder in [folder, copies] {
+            let stored = stored_bytes(folder.path()).unwrap();
+            assert!(expected.contains(&stored), "{stored} bytes with {limit:?}");
+        }
+    }
 }

@@ -131,7 +131,7 @@ impl Connection {
                     Some(FromRunner::Input(wanted)) => self.send_input(&record, &wanted).await?,
                     Some(FromRunner::Running(_)) => self.report(RankReport::Running),
                     Some(FromRunner::Frozen(_)) => self.report(RankReport::Frozen),
-                    Some(FromRunner::Log(piece)) => self.storage.keep_log(&piece)?,
+                    Some(FromRunner::Log(piece)) => self.storage.keep_log(&record, &piece)?,
                     Some(FromRunner::Output(piece)) => match self.storage.keep_output(&record, &piece) {
                         Err(status) if status.code() == Code::ResourceExhausted => return self.refuse_outputs().await,
                         kept => kept?,

@@ -3,6 +3,8 @@
 use crate::config::GatewayConfig;
 use crate::proto;
 use crate::record::GatewayRecord;
+use adapter_contract::job::runner_input_bytes;
+use adapter_files::log::LogLimit;
 use adapter_protocol::wire::write_role;
 use std::collections::HashMap;
 
@@ -11,6 +13,10 @@ pub(super) fn build(record: &GatewayRecord, config: &GatewayConfig) -> proto::Or
     let mut env: HashMap<String, String> = request.env.clone().into_iter().collect();
     env.extend(adapter_builtin::command::variables::reserved(request));
     let role = write_role(request.role.clone(), &mut env);
+
+    // A runner counts the inputs among the command's files, but they take none of the task's storage.
+    let logs = LogLimit::new(config.log_bytes_max, request.need.storage_bytes);
+    let input_bytes = if logs.is_cap() { 0 } else { runner_input_bytes(request) };
 
     proto::Order {
         command: request.command.clone(),
@@ -34,7 +40,8 @@ pub(super) fn build(record: &GatewayRecord, config: &GatewayConfig) -> proto::Or
         lease_ttl_ms: request.lease_ttl_ms,
         freeze_on_lapse: request.freeze_on_lapse,
         memory_bytes: request.need.memory_bytes,
-        log_bytes_max: config.log_bytes_max,
+        log_bytes_max: logs.kept_bytes,
+        log_storage_bytes: logs.storage_bytes.saturating_add(input_bytes),
         linger_ms: config.linger_ms,
         options: Some(record.options.clone().into()),
         output_bytes_max: config.output_bytes_max,

@@ -8,7 +8,8 @@ use crate::record::{GatewayFolder, GatewayRecord, append, length};
 use crate::{PIECE_BYTES_MAX, proto};
 use adapter_contract::contract::RunKey;
 use adapter_contract::sync::lock;
-use adapter_files::log::Part;
+use adapter_files::log::{self, LogLimit, Part};
+use adapter_files::space::Ledger;
 use cpi::reason::Reason;
 use std::io;
 use std::sync::Arc;
@@ -55,7 +56,7 @@ impl RankStorage {
         self.update(|rank| rank.progress = Some(line).filter(|line| !line.is_empty()));
     }
 
-    pub fn keep_log(&self, piece: &proto::LogPiece) -> Result<(), Status> {
+    pub fn keep_log(&self, record: &GatewayRecord, piece: &proto::LogPiece) -> Result<(), Status> {
         let part = piece.stream.checked_sub(1).and_then(|number| Part::ALL.get(number as usize).copied());
         let part = part.ok_or_else(|| Status::invalid_argument("log.stream: expected 1, 2 or 3"))?;
         // An ended gang's logs are read as one concatenated stream, so none may grow after the end.
@@ -67,8 +68,11 @@ impl RankStorage {
         if gang.is_some() && self.gateway.with_live_gang(&self.key, |_| ()).is_none() {
             return Err(Status::cancelled("the run has ended"));
         }
-        let bytes_max = part.bytes_max(self.gateway.config.log_bytes_max);
-        self.keep(&piece.bytes, || crate::logs::append(&self.folder().log(part), piece.offset, &piece.bytes, bytes_max))
+
+        let folder = self.folder().0;
+        let mut limit = LogLimit::new(self.gateway.config.log_bytes_max, record.request.need.storage_bytes);
+        limit.free_bytes_min = Ledger::of(&folder).floor();
+        self.keep(&piece.bytes, || log::copy(&folder, limit, part, piece.offset, &piece.bytes))
     }
 
     pub fn keep_output(&self, record: &GatewayRecord, piece: &proto::OutputPiece) -> Result<(), Status> {

@@ -1,12 +1,14 @@
-//! Spools the command's output to size-limited logs, from which it can be sent and resent.
+//! Spools the command's output to logs, from which it can be sent and resent.
 
 use adapter_contract::contract::LogStream;
 use adapter_contract::sync::lock;
 use adapter_files::log::{self, LogWriter, Part};
+use adapter_files::volume::used_bytes;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{ChildStderr, ChildStdout};
 use tokio::sync::watch;
@@ -14,6 +16,10 @@ use tokio::task::JoinHandle;
 
 /// How much of each stream's end is searched for error messages.
 const TAIL_BYTES: usize = 4 << 10;
+/// The least pause between counts of the command's files.
+const COUNT_PAUSE_MIN: Duration = Duration::from_secs(2);
+/// A shared file system gets a rest of this many times a count's duration.
+const COUNT_PAUSE_FACTOR: u32 = 20;
 
 /// The logs as they grow.
 #[derive(Clone)]
@@ -32,7 +38,10 @@ impl Spool {
         changed: Arc<watch::Sender<u64>>,
     ) -> (Self, JoinHandle<()>) {
         let spool = Self { folder: folder.to_owned(), writer: Arc::new(Mutex::new(writer)), changed };
-        let Self { writer, changed, .. } = spool.clone();
+        let Self { folder, writer, changed } = spool.clone();
+        let counted = Arc::downgrade(&writer);
+        std::thread::spawn(move || count_files(&folder, &counted));
+
         let pumping = tokio::spawn(async move {
             let (mut out, mut err, mut is_open) = (vec![0; 64 << 10], vec![0; 64 << 10], [true; 2]);
             while is_open.contains(&true) {
@@ -63,6 +72,11 @@ impl Spool {
         lock(&self.writer).lengths()
     }
 
+    /// Whether a stream has lost its middle here.
+    pub fn is_cut(&self) -> bool {
+        lock(&self.writer).is_cut()
+    }
+
     /// The end of both streams.
     pub fn tails(&self) -> String {
         let tails = log::STREAMS.into_iter().zip(self.lengths()).filter_map(|(stream, length)| {
@@ -75,6 +89,22 @@ impl Spool {
     /// At most `bytes_max` bytes from `offset` or, if those were left out, from the returned offset.
     pub fn read(&self, part: Part, offset: u64, bytes_max: usize) -> io::Result<(u64, Vec<u8>)> {
         log::read_kept(&self.folder.join(part.name()), offset, bytes_max)
+    }
+}
+
+/// Reports the size of the command's files to `writer`, until that is dropped. Short logs cost no count. Blocking.
+fn count_files(folder: &Path, writer: &Weak<Mutex<LogWriter>>) {
+    while let Some(writer) = writer.upgrade() {
+        let began = Instant::now();
+        let is_long = lock(&writer).can_shrink();
+        if is_long {
+            let sizes = ["work", "tmp"].into_iter().filter_map(|name| used_bytes(&folder.join(name), || true));
+            let file_bytes = sizes.sum();
+            lock(&writer).set_file_bytes(file_bytes);
+        }
+
+        drop(writer);
+        std::thread::sleep(COUNT_PAUSE_MIN.max(began.elapsed() * COUNT_PAUSE_FACTOR));
     }
 }
 

@@ -71,8 +71,9 @@ section! {
         /// Milliseconds between the termination signal and the kill of a run that is cancelled or at its time limit, 0 to
         /// 600000. A task with chips or a checkpoint gets at least 300000. A task's `grace_period` replaces it.
         pub cancel_grace_ms: u64 = 5_000,
-        /// Bytes kept of each log stream of a run, 65536 to 1099511627776. The rest is dropped, with a notice.
-        pub log_bytes_max: u64 = 64 << 20,
+        /// Bytes kept of each log stream of a run, 65536 to 1099511627776; a longer one loses its middle. 0: logs count
+        /// against the task's `storage`, and are whole while that has room.
+        pub log_bytes_max: u64 = 0,
         /// Maximum processes and threads per run, 1 to 1000000. From 4096 up, a run gets at least 512 per core.
         pub processes_max: u32 = 4_096,
         /// Directories that runs may read in addition to system libraries and programs, such as a model directory.

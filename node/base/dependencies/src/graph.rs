@@ -1,7 +1,7 @@
 //! Finds the direct and indirect dependants of objects, and describes them.
 
 use crate::object::{Effect, Id, Kind, Object, Use};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most dependants that a message names.
 const NAMED_MAX: usize = 10;
@@ -27,6 +27,7 @@ pub struct Dependant {
 /// What the removal of `targets` affects, ordered by kind and name.
 pub(crate) fn dependants(entries: &[Entry], targets: &[Id]) -> Vec<Dependant> {
     let existing: BTreeSet<&Id> = entries.iter().map(|entry| &entry.object.id).collect();
+    let aliases = aliases(entries, &existing);
     let (named, others): (Vec<&Entry>, Vec<&Entry>) =
         entries.iter().partition(|entry| targets.iter().any(|target| entry.object.is_named(target)));
     let mut removed: BTreeSet<&Id> = named.iter().map(|entry| &entry.object.id).chain(targets).collect();
@@ -36,6 +37,12 @@ pub(crate) fn dependants(entries: &[Entry], targets: &[Id]) -> Vec<Dependant> {
     let mut relocated = BTreeSet::new();
     loop {
         let known = removed.len() + relocated.len();
+        for (alias, bearers) in &aliases {
+            if bearers.iter().all(|id| removed.contains(id)) {
+                removed.insert(alias);
+            }
+        }
+
         for entry in &others {
             let effect = effect_on(&entry.object, &removed, &relocated, &existing);
             if effect == Some(Effect::Relocates) {
@@ -61,6 +68,19 @@ pub(crate) fn dependants(entries: &[Entry], targets: &[Id]) -> Vec<Dependant> {
     }
     found.sort_by(|a, b| a.object.id.cmp(&b.object.id));
     found
+}
+
+/// The objects that have each alias. An alias goes with the last of them, as a dataset's name does with its last version.
+fn aliases<'a>(entries: &'a [Entry], existing: &BTreeSet<&Id>) -> BTreeMap<Id, Vec<&'a Id>> {
+    let mut aliases = BTreeMap::<Id, Vec<&Id>>::new();
+    for Entry { object, .. } in entries {
+        if let Some(name) = object.alias.clone() {
+            aliases.entry(Id { name, ..object.id.clone() }).or_default().push(&object.id);
+        }
+    }
+
+    aliases.retain(|alias, _| !existing.contains(alias));
+    aliases
 }
 
 fn effect_on(
@@ -95,6 +115,15 @@ pub(crate) fn unused(remaining: &[Dependant]) -> Vec<&Dependant> {
 
 /// Lists dependants in a sentence. Of those that the reader may not see, it gives only the kind.
 pub(crate) fn describe(dependants: &[Dependant], is_visible: &dyn Fn(&Id) -> bool) -> String {
+    list(dependants, is_visible, |effect| Some(effect.name()))
+}
+
+/// Like [`describe`], with the word that `note` gives each effect.
+pub(crate) fn list(
+    dependants: &[Dependant],
+    is_visible: &dyn Fn(&Id) -> bool,
+    note: fn(Effect) -> Option<&'static str>,
+) -> String {
     let mut parts = Vec::new();
     for Dependant { object, effect, .. } in dependants.iter().take(NAMED_MAX) {
         let name = match (&object.origin, &object.alias) {
@@ -103,7 +132,10 @@ pub(crate) fn describe(dependants: &[Dependant], is_visible: &dyn Fn(&Id) -> boo
             (None, Some(alias)) if object.id.kind == Kind::Task => format!("{} {alias:?}", object.id),
             (None, _) => object.id.to_string(),
         };
-        parts.push(format!("{name} ({})", effect.name()));
+        parts.push(match note(*effect) {
+            Some(note) => format!("{name} ({note})"),
+            None => name,
+        });
     }
 
     if dependants.len() > NAMED_MAX {

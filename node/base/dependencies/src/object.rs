@@ -166,13 +166,15 @@ pub struct Object {
     pub origin: Option<String>,
     /// Other features' objects that its own removal deletes.
     pub parts: Vec<Id>,
+    /// Whether only its record is left, so that the loss of what it uses takes nothing more.
+    pub is_lost: bool,
     pub(crate) uses: Vec<Use>,
 }
 
 impl Object {
     /// An object that uses nothing.
     pub fn new(id: Id) -> Self {
-        Self { id, alias: None, user: None, origin: None, parts: Vec::new(), uses: Vec::new() }
+        Self { id, alias: None, user: None, origin: None, parts: Vec::new(), is_lost: false, uses: Vec::new() }
     }
 
     /// An object that ends with its project, and outlasts the user who created it.

@@ -97,6 +97,17 @@ impl Dependencies {
         Err(ApiError::new(Code::Conflict, format!("the change removes a part of {whole} that has dependants: {list}")))
     }
 
+    /// Lists what would be lost or interrupted if `targets` went out of reach without a cascade, for an operator. `None`
+    /// if that is nothing.
+    pub async fn describe_losses(&self, targets: &[Id]) -> Result<Option<String>, ApiError> {
+        let mut entries = self.entries().await?;
+        entries.retain(|entry| !entry.object.is_lost);
+
+        let mut affected = graph::dependants(&entries, targets);
+        affected.retain(|dependant| dependant.effect.blocks());
+        Ok((!affected.is_empty()).then(|| graph::list(&affected, &|_| true, |_| None)))
+    }
+
     /// Has a dependant's feature end or evacuate it.
     pub async fn release(&self, dependant: &Dependant, user: &str) -> Result<(), ApiError> {
         self.sources[dependant.source].release(dependant, user).await

@@ -82,6 +82,39 @@ impl Region {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_last_version_takes_its_name_with_it() {
+    let (region, owner) = (Region::new(), Owner { user: "ana", project: "p" });
+    let dataset = |name| Kind::Dataset.in_project("p", name);
+    for name in ["corpus@1", "corpus@2"] {
+        let mut version = Object::owned(Kind::Dataset, owner, name);
+        version.alias = Some("corpus".to_owned());
+        version.uses(Kind::Pool.named("c"), Effect::Ends);
+        region.0.lock().unwrap().objects.push(version);
+    }
+    let mut reader = Object::owned(Kind::Workspace, owner, "dev");
+    reader.uses(dataset("corpus"), Effect::Stalls);
+    region.0.lock().unwrap().objects.push(reader);
+
+    let with_pool = region.record().describe_losses(&[Kind::Pool.named("c")]).await.unwrap();
+    assert_eq!(with_pool.unwrap(), "workspace dev, dataset corpus@1, dataset corpus@2");
+
+    region.remove(dataset("corpus@2"), Mode::Refuse).await.unwrap();
+    let refusal = region.remove(dataset("corpus@1"), Mode::Refuse).await.unwrap_err();
+    assert_eq!(refusal.detail, "dataset corpus@1 has dependants: workspace dev (waits)");
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_is_lost_already_is_no_further_loss() {
+    let region = Region::new();
+    region.0.lock().unwrap().objects.retain(|object| object.id.kind != Kind::Booking);
+    let pools = [Kind::Pool.named("a"), Kind::Pool.named("b")];
+    assert_eq!(region.record().describe_losses(&pools).await.unwrap().unwrap(), "task writer, volume home");
+
+    region.0.lock().unwrap().objects[2].is_lost = true;
+    assert_eq!(region.record().describe_losses(&pools).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_last_of_several_pools_is_refused_with_its_indirect_dependants() {
     let region = Region::new();
     region.remove(Kind::Pool.named("b"), Mode::Refuse).await.unwrap();

@@ -15,12 +15,12 @@ use consensus_base::time::Monotonic;
 use consensus_raft::RegistryHandle;
 use consensus_registry::pair::{Command, CommandError, Input, Mode, NodeId, Pair, State, Timing};
 use consensus_store::{Format, Records, StoreError};
-use futures::future::BoxFuture;
 use node_api::audit::AuditEntry;
 use node_api::problem::{ApiError, Code};
 use node_api::standby::{StandbyInvitation, StandbyPeer, StandbyStatus};
 use node_api::time::timestamp;
 use node_config::Config;
+use node_dependencies::Dependencies;
 use node_http::audit::AuditLog;
 use node_membership::witness::COPY;
 use node_telemetry::spawn::spawn_blocking;
@@ -48,8 +48,8 @@ pub struct Region {
     pub registry: RegistryHandle,
     /// The audit log.
     pub audit: Option<AuditLog>,
-    /// Counts the runs on this machine, which a switch would lose.
-    pub local_runs: Box<dyn Fn() -> BoxFuture<'static, usize> + Send + Sync>,
+    /// Knows what depends on this machine's pools, which a switch leaves behind.
+    pub dependencies: Arc<Dependencies>,
     /// This machine's address, for a token if `[standby]` names none.
     pub ip: Option<IpAddr>,
     /// The region's runtime.

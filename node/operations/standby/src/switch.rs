@@ -6,6 +6,7 @@ use crate::service::{Standby, blocking, conflict};
 use consensus_registry::pair::{Command, CommandError, Input, Mode, Timing};
 use consensus_store::Replica as _;
 use node_api::problem::{ApiError, Code};
+use node_dependencies::Kind;
 use node_membership::join::Membership;
 use node_membership::witness::{self, MOVED};
 use node_telemetry::spawn::spawn_blocking;
@@ -58,7 +59,9 @@ impl Standby {
         if self.0.driver.peer().is_none() {
             return Some("the region has no standby".to_owned());
         }
-        let Some(region) = self.0.region.get() else { return Some("the active node is starting".to_owned()) };
+        if self.0.region.get().is_none() {
+            return Some("the active node is starting".to_owned());
+        }
         if status.mode != Mode::Both || !status.in_sync {
             let state = self.status().state.replace('_', " ");
             return Some(format!("the standby is not in sync: it is {state}; see `causeway standby status`"));
@@ -66,12 +69,21 @@ impl Standby {
         if backlog > BACKLOG_BYTES_MAX && !force {
             return Some(format!("{} MiB of files are still being copied; retry, or use --force", backlog >> 20));
         }
-        let runs = if force { 0 } else { (region.local_runs)().await };
-        (runs > 0).then(|| {
-            format!(
-                "{runs} runs on the active node's own machine would be placed again; drain its `local` pools, or use --force"
-            )
-        })
+        if force { None } else { self.losses().await }
+    }
+
+    /// What a switch would cost, if anything. The `local` pools stay with this machine, so for the region it is their removal.
+    async fn losses(&self) -> Option<String> {
+        let dependencies = &self.0.region.get()?.dependencies;
+        match dependencies.describe_losses(&[Kind::Adapter.named("local")]).await {
+            Ok(list) => list.map(|list| {
+                format!(
+                    "a switch would interrupt or lose what depends on the active node's own machine: {list}. Drain its \
+                    `local` pools and move their volumes, or use --force"
+                )
+            }),
+            Err(error) => Some(format!("cannot check what depends on the active node's own machine: {}", error.detail)),
+        }
     }
 
     async fn switch(&self, force: bool) -> Result<(), String> {
@@ -92,22 +104,16 @@ impl Standby {
     }
 
     /// Call it before the region stops on a signal. Returns whether to hand the region over. If not, the standby gives up
-    /// its right to take over, so that the runs on this machine survive a restart.
+    /// its right to take over, so that the runs and volumes on this machine survive a restart.
     pub async fn prepare_stop(&self) -> bool {
         if self.0.driver.peer().is_none() {
             return false;
         }
-        let Some(obstacle) = self.obstacle(false).await else { return true };
         if !self.0.driver.status().in_sync {
             return false;
         }
-        let has_runs = match self.0.region.get() {
-            Some(region) => (region.local_runs)().await > 0,
-            None => false,
-        };
-        if !has_runs {
-            return true;
-        }
+        let Some(obstacle) = self.losses().await else { return true };
+
         tracing::warn!(%obstacle, "stopping without a switch to the standby");
         self.0.is_suspended.store(true, Ordering::Relaxed);
         self.0.driver.handle(Input::StreamBroken);

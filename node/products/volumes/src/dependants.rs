@@ -39,6 +39,7 @@ impl Source for Volumes {
             let guest = || Object::guest(Kind::Volume, members.region(hosted.owner), id);
             let object = objects.entry(id).or_insert_with(guest);
             let is_ready = hosted.status.state == VolumeState::Ready;
+            object.is_lost = hosted.status.state == VolumeState::Lost;
             if hosted.owner != me {
                 object.uses(this_region.clone(), moves_if(is_ready));
             }

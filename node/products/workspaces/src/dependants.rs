@@ -4,12 +4,11 @@ use crate::Workspaces;
 use crate::service::{WORKSPACES, failed};
 use crate::task::{parse, volume_of};
 use async_trait::async_trait;
-use cpi::task::job::DATASET_SCHEME;
 use node_api::access::Owner;
 use node_api::problem::ApiError;
 use node_api::workspaces::WorkspaceState;
 use node_dependencies::{Dependant, Effect, Kind, Object, Source};
-use node_tasks::service::dependants::files_of;
+use node_tasks::service::dependants::{dataset_of, files_of};
 
 #[async_trait]
 impl Source for Workspaces {
@@ -28,8 +27,7 @@ impl Source for Workspaces {
             // A workspace outlives what it reads, because its home has its owner's work.
             if let Ok(task) = parse(&name, &row.document) {
                 for input in &task.job.datasets {
-                    let dataset = input.from.trim_start_matches(DATASET_SCHEME);
-                    object.uses(Kind::Dataset.in_project(&project, dataset), Effect::Stalls);
+                    object.uses(dataset_of(&project, &input.from), Effect::Stalls);
                 }
                 for volume in &task.job.lasting_volumes {
                     object.uses(Kind::Volume.in_project(&project, &volume.name), Effect::Stalls);

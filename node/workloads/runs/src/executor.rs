@@ -51,7 +51,7 @@ pub struct ExecutorParts {
     pub cancel_grace_ms: u64,
     /// Maximum total size of one run's inputs.
     pub input_bytes_max: u64,
-    /// Maximum bytes kept of each log stream of a run.
+    /// Maximum bytes kept of each log stream of a run, or 0 if only the task's storage limits them.
     pub log_bytes_max: u64,
     /// Stops the executor. Runs continue in their backends.
     pub stop: CancellationToken,

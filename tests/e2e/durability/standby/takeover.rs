@@ -125,6 +125,27 @@ async fn is_registered(api: &Api, number: u64) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_volume_on_the_active_machine_keeps_the_role_there() {
+    let mut pair = Pair::start(RingOptions { nodes: 1, ..RingOptions::default() }).await;
+    let second = pair.second;
+    pair.cli(0, 0, "volume create home --size 64MiB");
+    assert!(pair.cli(second, 5, "standby promote").contains("volume home"));
+
+    pair.ring.nodes[0].stop().await.unwrap();
+    pair.ring.nodes[0].start().unwrap();
+    assert_eq!(pair.in_sync(0).await, 1);
+    pair.shows(0, "/v1/volumes/home", |volume| volume["state"] == "ready").await;
+
+    // A volume that a forced switch has left behind does not block the way back to it.
+    pair.cli(second, 0, "standby promote --force");
+    assert_eq!(pair.in_sync(second).await, 2);
+    pair.shows(second, "/v1/volumes/home", |volume| volume["state"] == "lost").await;
+    pair.cli(0, 0, "standby promote");
+    assert_eq!(pair.in_sync(0).await, 3);
+    pair.shows(0, "/v1/volumes/home", |volume| volume["state"] == "ready").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_region_without_peers_is_switched_on_request_and_promoted_by_hand() {
     let mut pair = Pair::start(RingOptions { nodes: 1, ..RingOptions::default() }).await;
     let second = pair.second;

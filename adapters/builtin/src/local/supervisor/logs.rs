@@ -2,7 +2,7 @@
 
 use adapter_contract::contract::LogStream;
 use adapter_contract::job::RunSecrets;
-use adapter_files::log::{LogWriter, STREAMS};
+use adapter_files::log::{LogLimit, LogWriter, STREAMS};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -23,8 +23,8 @@ pub(super) struct Logs {
 }
 
 impl Logs {
-    pub fn open(folder: &Path, bytes_max: u64, secrets: &RunSecrets) -> io::Result<Self> {
-        let writer = LogWriter::open(folder, bytes_max, secrets.values().map(|secret| secret.expose()))?;
+    pub fn open(folder: &Path, limit: LogLimit, secrets: &RunSecrets) -> io::Result<Self> {
+        let writer = LogWriter::open(folder, limit, secrets.values().map(|secret| secret.expose()))?;
         Ok(Self { writer, pipes: [None, None], tails: Default::default() })
     }
 
@@ -83,10 +83,14 @@ impl Logs {
         String::from_utf8_lossy(&self.tails.join(&b'\n')).into_owned()
     }
 
-    /// How many bytes were written to the longer stream.
-    pub fn longest_bytes(&self) -> u64 {
-        let [stdout, stderr, _] = self.writer.lengths();
-        stdout.max(stderr)
+    /// Takes what the run's files use of its storage. The logs may have the rest.
+    pub fn set_file_bytes(&mut self, bytes: u64) {
+        self.writer.set_file_bytes(bytes);
+    }
+
+    /// Whether a stream has lost its middle.
+    pub fn is_cut(&self) -> bool {
+        self.writer.is_cut()
     }
 
     /// Adds a line of the supervisor's own to stderr.

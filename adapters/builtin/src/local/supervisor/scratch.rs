@@ -159,6 +159,13 @@ impl Scratch {
         self.counted_bytes
     }
 
+    /// How much of the run's allowance the last complete walk found used. Inputs use none.
+    pub fn own_bytes(&self, request: &RunRequest) -> u64 {
+        // The limit is the allowance, the inputs, and a sixteenth of both.
+        let input_bytes = (self.bytes_max - self.bytes_max / 17).saturating_sub(allowance(request));
+        self.counted_bytes.unwrap_or(0).saturating_sub(input_bytes)
+    }
+
     /// The folders that are counted.
     pub fn folders(&self) -> &[PathBuf] {
         &self.folders

@@ -101,14 +101,19 @@ pub(super) async fn show_until_end(
     copied
 }
 
-/// The standard error of an ended task's last run.
+/// The standard error of an ended task's last run. Of a long one, it returns the beginning and the end.
 pub(super) async fn read_stderr(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<String, CliError> {
+    const END_BYTES: usize = 8 << 20;
+
     let query = vec![("stream", Some("stderr".to_owned())), ("offset", Some("0".to_owned()))];
     let what = Subscription { part: "logs", query, limit, after: None };
 
     let mut log = Vec::new();
     let append = |data: serde_json::Value| -> Result<(), CliError> {
         log.extend(decode(&Reply::<LogEvent>::parse(data)?.base64)?);
+        if log.len() > 3 * END_BYTES {
+            log.drain(END_BYTES..log.len() - END_BYTES);
+        }
         Ok(())
     };
     follow_log(task, what, append).await?;

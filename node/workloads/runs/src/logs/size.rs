@@ -7,8 +7,8 @@ use futures::future::try_join_all;
 pub const PROBE_BYTES: usize = 512;
 /// Concurrent reads in one round.
 const PROBES: u64 = 8;
-/// Enough for a log of 100 GiB. A log that grows during the search could otherwise prolong it.
-const ROUNDS_MAX: usize = 12;
+/// Enough for a log of 1 TiB. A log that grows during the search could otherwise prolong it.
+const ROUNDS_MAX: usize = 24;
 
 /// Returns a size that the log had during the call. `read` returns the offset after the bytes that it found at an
 /// offset, or `None` if there were none.
@@ -46,7 +46,7 @@ mod tests {
     #[tokio::test]
     async fn the_size_is_exact() {
         let near_powers =
-            (0..36).flat_map(|power| [(1_u64 << power) - 1, 1 << power, (1 << power) + 1, 3 << power >> 1]);
+            (0..40).flat_map(|power| [(1_u64 << power) - 1, 1 << power, (1 << power) + 1, 3 << power >> 1]);
         for size in near_powers {
             let read =
                 |offset| async move { Ok::<_, ()>((offset < size).then(|| size.min(offset + PROBE_BYTES as u64))) };

@@ -1,12 +1,12 @@
 //! Copies an ended run's logs from its backend to the artifact store.
 //!
-//! A backend may have left out the middle of a long log. If it has not, the middle is left out here.
+//! A backend may have left out the middle of a long log. If it returns more than the limit, that is done here.
 
 use super::ranks::LogSource;
 use super::size;
 use adapter_contract::contract::{Adapter, AdapterError, LogChunk, RunKey};
 use adapter_files::log::gang::{RANK_LOGS, RANK_LOGS_TABLE, StoredPart, StoredRank};
-use adapter_files::log::{GAPS, Gaps, Part, gap_marker};
+use adapter_files::log::{GAPS, Gaps, LogLimit, Part, gap_marker};
 use bytes::Bytes;
 use consensus_core::negotiation::FileRef;
 use futures::StreamExt as _;
@@ -18,20 +18,25 @@ use std::io;
 const CHUNK_BYTES: u64 = 1 << 20;
 /// Allowance above the limit for the marker of a backend that enforces the limit itself.
 const MARKER_BYTES: u64 = 256;
+/// More than any disk holds, and small enough for arithmetic.
+const BYTES_MAX: u64 = 1 << 56;
 /// A backend leaves one gap, and this module another. A plugin's log is cut after this many.
 const GAPS_MAX: usize = 16;
-/// The ranks of a gang share twice the limit of a log, but each keeps at least this much.
+/// The ranks of a gang share twice an operator's cap, but each keeps at least this much.
 const RANK_BYTES_MIN: u64 = 256 << 10;
 
 /// Stores the streams and their index, each within its limit. Empty ones are omitted.
 pub(crate) async fn put_logs(
     key: RunKey,
+    ranks: u32,
     adapter: &dyn Adapter,
     store: &ArtifactStore,
-    log_bytes_max: u64,
+    limit: LogLimit,
 ) -> Result<Vec<FileRef>, PutError> {
+    // A gang's log joins those of its ranks, each of which has the task's storage.
+    let limit = LogLimit { storage_bytes: limit.storage_bytes.saturating_mul(ranks.max(1).into()), ..limit };
     let source = LogSource { adapter, key, rank: None };
-    let [stdout, stderr, index] = Part::ALL.map(|part| LogCopy::new(source, part, log_bytes_max));
+    let [stdout, stderr, index] = Part::ALL.map(|part| LogCopy::new(source, part, limit));
     let (stdout, stderr, index) = futures::try_join!(stdout.put(store), stderr.put(store), index.put(store))?;
     let mut files: Vec<FileRef> = [stdout.0, stderr.0, index.0].into_iter().flatten().collect();
     let gaps = [stdout.1, stderr.1, index.1];
@@ -49,10 +54,15 @@ pub(crate) async fn put_rank_logs(
     ranks: u32,
     adapter: &dyn Adapter,
     store: &ArtifactStore,
-    log_bytes_max: u64,
+    limit: LogLimit,
 ) -> Result<Vec<FileRef>, PutError> {
     let Some(sources) = LogSource::of_ranks(adapter, key, ranks).await else { return Ok(Vec::new()) };
-    let share = (log_bytes_max.saturating_mul(2) / u64::from(ranks)).max(RANK_BYTES_MIN).min(log_bytes_max);
+    let mut share = limit;
+    if limit.is_cap() {
+        let cap = limit.kept_bytes;
+        share.kept_bytes = (cap.saturating_mul(2) / u64::from(ranks)).max(RANK_BYTES_MIN).min(cap);
+    }
+
     let mut copies = RankCopies { pending: VecDeque::new(), table: Vec::new(), size_bytes: 0 };
     for (rank, source) in sources.into_iter().enumerate() {
         copies.pending.extend(Part::ALL.map(|part| (rank, LogCopy::new(source, part, share))));
@@ -118,8 +128,10 @@ struct LogCopy<'a> {
 }
 
 impl<'a> LogCopy<'a> {
-    fn new(source: LogSource<'a>, part: Part, log_bytes_max: u64) -> Self {
-        let limit = part.bytes_max(log_bytes_max);
+    fn new(source: LogSource<'a>, part: Part, limit: LogLimit) -> Self {
+        // Without a cap, the index too may take the whole storage.
+        let factor = if part == Part::Index && !limit.is_cap() { 8 } else { 1 };
+        let limit = part.bytes_max(limit.stream_bytes_max().min(BYTES_MAX) * factor);
         Self { source, part, limit, offset: 0, kept: 0, is_checked: false, end: false, gaps: Gaps::default() }
     }
 

@@ -10,6 +10,9 @@ const GIT_COMMITS: Table<TaskId, String> = Table::versioned::<1>(tables::TASK_NO
 /// A copy of the numbers in an output, which expires earlier.
 const METRICS: Table<TaskId, BTreeMap<String, f64>> =
     Table::versioned::<1>(tables::TASK_NOTES).under(b"m").skipping_damaged();
+/// The tasks whose metrics outlast the deletion of their results. A row of [`METRICS`] alone does not show that: it may
+/// remain from a purge by 0.5.0.
+const KEPT_METRICS: Table<TaskId, bool> = Table::versioned::<1>(tables::TASK_NOTES).under(b"k").skipping_damaged();
 
 impl TaskRecords {
     pub(crate) fn git_commit(&self, task: TaskId) -> Result<Option<String>, StoreError> {
@@ -32,9 +35,23 @@ impl TaskRecords {
         self.records.write_then(batch, drop);
     }
 
+    pub(crate) fn keeps_metrics(&self, task: TaskId) -> Result<bool, StoreError> {
+        Ok(KEPT_METRICS.get(&self.records, &task)?.is_some())
+    }
+
+    pub(crate) fn keep_metrics(batch: &mut RecordBatch, task: &TaskId, metrics: &BTreeMap<String, f64>) {
+        METRICS.put(batch, task, metrics);
+        KEPT_METRICS.put(batch, task, &true);
+    }
+
+    pub(crate) fn delete_metrics(batch: &mut RecordBatch, task: &TaskId) {
+        METRICS.delete(batch, task);
+        KEPT_METRICS.delete(batch, task);
+    }
+
     pub(super) fn delete_notes(batch: &mut RecordBatch, task: &TaskId) {
         GIT_COMMITS.delete(batch, task);
-        METRICS.delete(batch, task);
+        Self::delete_metrics(batch, task);
     }
 
     /// For an array, which has no rows of an ordinary task.
@@ -45,4 +62,4 @@ impl TaskRecords {
     }
 }
 
-node_storage::stored_tables!(json: GIT_COMMITS, METRICS);
+node_storage::stored_tables!(json: GIT_COMMITS, METRICS, KEPT_METRICS);

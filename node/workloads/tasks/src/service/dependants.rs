@@ -21,6 +21,11 @@ pub fn files_of(volume: &Id) -> Id {
     Id { name: format!("{}/files", volume.name), ..volume.clone() }
 }
 
+/// The dataset or version that an input reads, given its `from`.
+pub fn dataset_of(project: &str, from: &str) -> Id {
+    Kind::Dataset.in_project(project, from.trim_start_matches(DATASET_SCHEME).trim_end_matches("@latest"))
+}
+
 fn declare_volume(object: &mut Object, volume: Id, on_move: OnMove) {
     object.uses(files_of(&volume), Effect::Ends);
     match on_move {
@@ -39,7 +44,7 @@ pub fn declare_uses(object: &mut Object, here: &Id, project: &str, task: &TaskDo
         object.uses(Kind::Secret.in_project(project, name), Effect::Ends);
     }
     for input in &job.datasets {
-        object.uses(Kind::Dataset.in_project(project, input.from.trim_start_matches(DATASET_SCHEME)), Effect::Ends);
+        object.uses(dataset_of(project, &input.from), Effect::Ends);
     }
     for volume in &job.lasting_volumes {
         declare_volume(object, Kind::Volume.in_project(project, &volume.name), on_move);

@@ -1,10 +1,12 @@
 //! Reads the numbers of a task's `metrics.json`: an output of that name, or that file in a small folder that is one.
 
-use crate::negotiation::TaskEntry;
 use crate::negotiation::copies::outputs_of;
-use crate::records::TaskRecords;
+use crate::negotiation::{TaskEntry, TaskReadModel};
+use crate::records::{TaskRecords, TaskRecordsError};
 use adapter_files::outputs::is_archive;
 use consensus_core::negotiation::FileRef;
+use consensus_store::RecordBatch;
+use cpi::ids::TaskId;
 use node_artifacts::ArtifactStore;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -28,8 +30,11 @@ pub(crate) fn of_task(records: &TaskRecords, store: &ArtifactStore, task: &TaskE
     let mut candidates: Vec<&FileRef> = outputs_of(&task.custody).iter().collect();
     candidates.retain(|file| is_file(file) || is_small_folder(file));
     candidates.sort_by_key(|file| (is_archive(&file.path), file.path.len()));
-    if candidates.is_empty() || !task.summary.state.is_ended() || store.is_deleted(id) {
+    if candidates.is_empty() || !task.summary.state.is_ended() {
         return Metrics::new();
+    }
+    if store.is_deleted(id) {
+        return after_deletion(records, id);
     }
     if let Ok(Some(stored)) = records.metrics(id) {
         return stored;
@@ -39,6 +44,42 @@ pub(crate) fn of_task(records: &TaskRecords, store: &ArtifactStore, task: &TaskE
     let Ok(metrics) = read_first(store, task, &candidates) else { return Metrics::new() };
     records.put_metrics(id, &metrics);
     metrics
+}
+
+fn after_deletion(records: &TaskRecords, id: TaskId) -> Metrics {
+    let Ok(Some(stored)) = records.metrics(id) else { return Metrics::new() };
+    match records.keeps_metrics(id) {
+        Ok(true) => return stored,
+        // The store forgets a deletion when the results would have expired, and the row must not count again then.
+        Ok(false) => {
+            let mut batch = RecordBatch::default();
+            TaskRecords::delete_metrics(&mut batch, &id);
+            records.records().write_then(batch, drop);
+        }
+        Err(_) => {}
+    }
+    Metrics::new()
+}
+
+/// Stores the metrics of tasks durably. Call it before their results are deleted. Blocking.
+pub(crate) fn keep(tasks: &TaskReadModel, store: &ArtifactStore, ids: &[TaskId]) -> Result<(), TaskRecordsError> {
+    let mut batch = RecordBatch::default();
+    for id in ids {
+        let metrics = tasks.task(*id)?.map(|task| of_task(tasks.records(), store, &task)).unwrap_or_default();
+        if !metrics.is_empty() {
+            TaskRecords::keep_metrics(&mut batch, id, &metrics);
+        }
+    }
+    Ok(tasks.records().records().commit_blocking(batch)?)
+}
+
+/// Erases the metrics of tasks whose results were purged. Blocking.
+pub(crate) fn erase(records: &TaskRecords, ids: &[TaskId]) -> Result<(), TaskRecordsError> {
+    let mut batch = RecordBatch::default();
+    for id in ids {
+        TaskRecords::delete_metrics(&mut batch, id);
+    }
+    Ok(records.records().commit_blocking(batch)?)
 }
 
 fn read_first(store: &ArtifactStore, task: &TaskEntry, candidates: &[&FileRef]) -> io::Result<Metrics> {

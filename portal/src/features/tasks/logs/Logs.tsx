@@ -19,7 +19,7 @@ import { streamLabel, t } from './texts';
 import { isGone, isLost, logUrl, useLog, useLogSize, useTail, type LogSource, type Stream } from './useLog';
 import { useSearch } from './useSearch';
 
-/** The most that the page holds in memory. It is above the node's default limit for a log. */
+/** The most that the page holds in memory. A longer log is shown in parts. */
 const PART_BYTES = 80 << 20;
 /** While more than this is left to load, the end of the log is shown in its place. */
 const QUICK_BYTES = 1 << 20;

@@ -122,8 +122,9 @@ export function useLog(
   end: number,
   live: boolean,
 ): { text: LogText; loaded: number; error: unknown } {
+  const [wasLive] = useState(live);
   // A rank's log keeps its live offsets after the run has ended.
-  const [wasLive] = useState(live || source.rank !== undefined);
+  const read = wasLive || source.rank !== undefined ? events : download;
   const [text] = useState(() => new LogText());
   const [loaded, setLoaded] = useState(start);
   const offset = useRef(start);
@@ -155,7 +156,7 @@ export function useLog(
         }
         try {
           const pace = pacer();
-          for await (const [bytes, next] of (wasLive ? events : download)(url, before, target.current, stop.signal)) {
+          for await (const [bytes, next] of read(url, before, target.current, stop.signal)) {
             stop.signal.throwIfAborted();
             text.append(bytes);
             offset.current = next;
@@ -171,7 +172,7 @@ export function useLog(
     };
     void follow();
     return () => stop.abort();
-  }, [text, url, wasLive]);
+  }, [text, url, read]);
 
   return { text, loaded, error };
 }

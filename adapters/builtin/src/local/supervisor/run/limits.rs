@@ -6,12 +6,15 @@ use crate::command::load::ProcessLoad;
 use crate::local::folder;
 use crate::local::group::RunGroup;
 use crate::local::memory::{Resident, system_v_bytes};
+use crate::local::supervisor::LaunchSettings;
 use crate::local::supervisor::child::open_files_max;
 use crate::local::supervisor::pressure::DiskPressure;
 use crate::local::supervisor::scratch::{SCAN_INTERVAL_MS, allowance, file_bytes_max};
 use crate::local::supervisor::view;
 use crate::local::supervisor::volumes::RunVolume;
+use adapter_contract::contract::RunRequest;
 use adapter_files::limits::{Limit, LimitHit, LimitsHit, SAVING_GRACE_MS, refused_write_advice};
+use adapter_files::log::LogLimit;
 use adapter_files::space::Ledger;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::Signal;
@@ -35,6 +38,12 @@ const PROCESSES_MAX: u64 = 1_000_000;
 pub(super) fn processes_max(configured: u32, cpu_milli: u64) -> u32 {
     let by_cores = (cpu_milli / 1000 * PROCESSES_PER_CORE).min(PROCESSES_MAX) as u32;
     if configured < PROCESSES_DEFAULT { configured } else { configured.max(by_cores) }
+}
+
+/// The limit on a run's logs.
+pub(super) fn log_limit(settings: &LaunchSettings, request: &RunRequest) -> LogLimit {
+    let limit = LogLimit::new(settings.log_bytes_max, allowance(request));
+    LogLimit { free_bytes_min: settings.region_free_bytes_min, ..limit }
 }
 
 /// The limits that a run has reached, and the times of the next polls.
@@ -129,6 +138,7 @@ impl Supervision<'_> {
         } else {
             self.stop_if_overfull(&pids);
         }
+        self.logs.set_file_bytes(self.scratch.own_bytes(&self.record.request));
         if now_ms >= self.limits.sample_ms {
             self.limits.sample_ms = now_ms + SAMPLE_MS;
             self.write_sample(&pids);
@@ -217,8 +227,9 @@ impl Supervision<'_> {
         {
             self.report(Limit::FileSize);
         }
-        if self.logs.longest_bytes() > self.launch.settings.log_bytes_max {
-            self.report(Limit::Log);
+        if self.logs.is_cut() {
+            let is_cap = log_limit(&self.launch.settings, &self.record.request).is_cap();
+            self.report(if is_cap { Limit::Log } else { Limit::LogStorage });
         }
         if failed {
             let mounts = self.record.options.mounts.iter().filter(|mount| !mount.writable);
@@ -242,7 +253,7 @@ impl Supervision<'_> {
         let request = &self.record.request;
         let value = match limit {
             Limit::Memory | Limit::SharedMemory => Some(request.need.memory_bytes),
-            Limit::Storage => Some(allowance(request)),
+            Limit::Storage | Limit::LogStorage => Some(allowance(request)),
             Limit::FileSize => Some(file_bytes_max(request)),
             Limit::Processes => Some(self.processes_max().into()),
             Limit::OpenFiles => Some(open_files_max()),

@@ -191,6 +191,10 @@ impl TaskService {
 
         let tasks = self.deferred().read(id, |array| array.ended_tasks()).unwrap_or_else(|| vec![id]);
         if task.ended_at.is_some() && tasks.iter().all(|task| self.parts.store.is_deleted(*task)) {
+            // The backup may be from between a deletion and a purge.
+            if options.is_purge {
+                crate::table::metrics::erase(self.read_model().records(), &tasks).map_err(unreadable)?;
+            }
             return Ok(());
         }
 

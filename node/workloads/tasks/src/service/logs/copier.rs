@@ -10,9 +10,11 @@ use crate::service::{TaskError, TaskService};
 use adapter_contract::contract::{LogStream, RunKey};
 use adapter_files::log::gang::RANK_LOGS;
 use adapter_files::log::{INDEX, Part, STREAMS, is_stream};
+use consensus_core::custody::CustodyRecord;
 use cpi::ids::{ContentDigest, Fence, TaskId};
 use futures::StreamExt as _;
 use node_api::tasks::{LogPiece, LogSizes};
+use node_api::time::now_ms;
 use node_artifacts::PinOwner;
 use node_runs::logs::CHUNK_BYTES_MAX;
 use node_telemetry::spawn::spawn_blocking;
@@ -30,6 +32,8 @@ const RUNS_PER_ROUND: usize = 64;
 const RUNS_AT_ONCE: usize = 16;
 /// The most reads of one log in one round.
 const READS_MAX: usize = 32;
+/// What is copied whatever egress costs. A quote covers it.
+const QUOTED_BYTES: u64 = 32 << 20;
 
 /// Locked while the copy is read or saved, because saving deletes segments.
 pub(super) type SharedCopy = Arc<tokio::sync::Mutex<LogCopy>>;
@@ -109,6 +113,16 @@ fn status(task: &TaskEntry, run: u32) -> RunStatus {
     } else {
         RunStatus::Lost
     }
+}
+
+/// Whether `bytes` of a run's logs may be copied unasked. Egress counts towards the task's quote, so a long log must not
+/// use that up and stop the run: beyond [`QUOTED_BYTES`], the copy costs at most a hundredth of the run's time so far.
+fn is_affordable(custody: &CustodyRecord, fence: Fence, bytes: u64) -> bool {
+    let Some(run) = custody.facts.charged_run(fence) else { return true };
+    let run_ms = now_ms().saturating_sub(run.binding.at.0);
+    let time_micro = run.binding.price_hour_micro.saturating_mul(run_ms) / 3_600_000;
+    run.binding.provider == custody.origin
+        || run.terms.egress_micro(bytes.saturating_sub(QUOTED_BYTES)) <= time_micro / 100
 }
 
 impl TaskService {
@@ -215,17 +229,26 @@ impl TaskService {
             return Ok(());
         }
         for part in Part::ALL {
-            for _ in 0..READS_MAX {
+            for read in 1..=READS_MAX {
                 let mut copy = shared.lock().await;
                 if copy.is_full(part) {
                     self.save_copy(&mut copy).await?;
                 }
                 let end = copy.end(part);
+                let copied_bytes = Part::ALL.map(|part| copy.size(part)).into_iter().sum();
                 drop(copy);
+                if !is_affordable(&log.custody, key.fence, copied_bytes) {
+                    return Ok(());
+                }
+
                 // Reading adds to the copy.
                 log.read(part, end, CHUNK_BYTES_MAX).await?;
                 if shared.lock().await.end(part) == end {
                     break;
+                }
+                if read == READS_MAX {
+                    // The copy is behind, and continues in the next round.
+                    self.log_copies.update(key, |tracked| tracked.due = Instant::now());
                 }
             }
         }
@@ -237,7 +260,12 @@ impl TaskService {
         if copy.is_saved() {
             return Ok(());
         }
-        let next = copy.stored(&self.parts.store).await?;
+
+        let entry = self.read_model().task(copy.key.task)?;
+        let variants = entry.iter().flat_map(|entry| &entry.record.need.variants);
+        let storage_bytes = variants.map(|variant| variant.base.storage_bytes).max().unwrap_or(0);
+
+        let next = copy.stored(&self.parts.store, storage_bytes).await?;
         let (store, task, kept) = (self.parts.store.clone(), copy.key.task, next.digests());
         let replaced = copy.digests().into_iter().filter(|digest| !kept.contains(digest)).collect();
         let pin = move || store.pin(PinOwner::Task(task), kept, []);

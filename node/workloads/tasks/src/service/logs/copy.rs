@@ -1,4 +1,7 @@
 //! The holder's copy of the logs of one run: segments in the artifact store, followed by bytes that are only in memory.
+//!
+//! The segments between the first and the last [`END_SEGMENTS`] are merged into larger ones, so that the copy's row stays
+//! small. They are dropped only if the copy exceeds the task's storage.
 
 use super::Chunk;
 use crate::service::TaskError;
@@ -6,14 +9,22 @@ use adapter_contract::contract::RunKey;
 use adapter_files::log::{Mark, Part, gap_marker};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use node_artifacts::ArtifactStore;
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::ops::Range;
 
 /// The last segment is rewritten with new bytes until it has this size. No more than this is added in memory.
 const SEGMENT_BYTES: u64 = 512 << 10;
-/// A long log keeps this many segments of its beginning, and as many of its end.
+/// A long log always keeps this many segments of its beginning, and as many of its end.
 const END_SEGMENTS: usize = 32;
+/// This many adjacent segments are merged if their lengths are in the same one of [`MERGED_LENGTHS`].
+const MERGED_SEGMENTS: usize = 16;
+const MERGED_LENGTHS: [Range<u64>; 2] = [0..4 << 20, 4 << 20..64 << 20];
+/// Enough for 500 GiB. A provider could otherwise grow the row with ranges that cannot be merged.
+const SEGMENTS_MAX: usize = 4096;
 
 /// A row of `LOG_COPIES`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -49,7 +60,7 @@ enum Piece<'a> {
 }
 
 impl Piece<'_> {
-    fn range(&self) -> std::ops::Range<u64> {
+    fn range(&self) -> Range<u64> {
         match self {
             Self::Stored(segment) => segment.offset..segment.end(),
             Self::Memory(offset, bytes) => *offset..offset + bytes.len() as u64,
@@ -62,21 +73,65 @@ impl Segment {
         self.offset + self.length
     }
 
-    async fn write(store: &ArtifactStore, offset: u64, bytes: Vec<u8>) -> Result<Self, TaskError> {
-        let length = bytes.len() as u64;
-        let content = [bytes, rand::random::<[u8; 16]>().to_vec()].map(|bytes| Ok::<_, io::Error>(Bytes::from(bytes)));
-        Ok(Self { offset, length, digest: store.put(futures::stream::iter(content), None, u64::MAX).await?.digest })
+    async fn write(
+        store: &ArtifactStore,
+        range: Range<u64>,
+        content: BoxStream<'_, io::Result<Bytes>>,
+    ) -> Result<Self, TaskError> {
+        let salt = futures::stream::iter([Ok(Bytes::from(rand::random::<[u8; 16]>().to_vec()))]);
+        let digest = store.put(content.chain(salt), None, u64::MAX).await?.digest;
+        Ok(Self { offset: range.start, length: range.end - range.start, digest })
     }
 
-    async fn read(self, store: &ArtifactStore) -> Result<Vec<u8>, TaskError> {
+    /// Reads at most `bytes_max` bytes from the position `within` it.
+    async fn read(self, store: &ArtifactStore, within: u64, bytes_max: u64) -> Result<Vec<u8>, TaskError> {
         let gone = || TaskError::Unnamed("the log is no longer kept".to_owned());
         let mut content = store.open_content(&self.digest).await?.ok_or_else(gone)?;
+        content.skip_to(within);
+
+        let count = (self.length - within).min(bytes_max) as usize;
         let mut bytes = Vec::new();
-        while (bytes.len() as u64) < self.length {
+        while bytes.len() < count {
             bytes.extend_from_slice(&content.read().await?.ok_or_else(gone)?);
         }
-        bytes.truncate(self.length as usize);
+        bytes.truncate(count);
         Ok(bytes)
+    }
+
+    /// Writes adjacent segments as one.
+    async fn merge(store: &ArtifactStore, segments: &[Self]) -> Result<Self, TaskError> {
+        const READ_BYTES: u64 = 2 << 20;
+
+        let mut reads = Vec::new();
+        for segment in segments {
+            reads.extend((0..segment.length).step_by(READ_BYTES as usize).map(|within| (*segment, within)));
+        }
+        let content = futures::stream::iter(reads).then(move |(segment, within)| async move {
+            let read = segment.read(store, within, READ_BYTES).await;
+            read.map(Bytes::from).map_err(|error| io::Error::other(error.to_string()))
+        });
+        Self::write(store, segments[0].offset..segments[segments.len() - 1].end(), content.boxed()).await
+    }
+}
+
+impl PartCopy {
+    /// The positions of the first segments that are due to be merged.
+    fn mergeable(&self) -> Option<Range<usize>> {
+        let middle = self.segments.get(END_SEGMENTS..self.segments.len().saturating_sub(END_SEGMENTS))?;
+        let first = middle.windows(MERGED_SEGMENTS).position(|group| {
+            let are_all_in = |lengths: &Range<u64>| group.iter().all(|segment| lengths.contains(&segment.length));
+            MERGED_LENGTHS.iter().any(are_all_in) && group.windows(2).all(|pair| pair[0].end() == pair[1].offset)
+        })?;
+        Some(END_SEGMENTS + first..END_SEGMENTS + first + MERGED_SEGMENTS)
+    }
+
+    /// Drops segments of the middle until the rest fits in `bytes_max`.
+    fn cut(&mut self, bytes_max: u64) {
+        let mut bytes: u64 = self.segments.iter().map(|segment| segment.length).sum();
+        while self.segments.len() > 2 * END_SEGMENTS && (bytes > bytes_max || self.segments.len() > SEGMENTS_MAX) {
+            bytes -= self.segments.remove(END_SEGMENTS).length;
+            self.is_cut = true;
+        }
     }
 }
 
@@ -169,29 +224,38 @@ impl LogCopy {
         bytes_max: usize,
     ) -> Result<Chunk, TaskError> {
         let found = self.pieces(part).into_iter().find(|piece| piece.range().end > offset);
-        let (start, bytes) = match found {
-            Some(Piece::Stored(segment)) => (segment.offset, segment.read(store).await?),
-            Some(Piece::Memory(start, bytes)) => (start, bytes.into_owned()),
-            None => (offset, Vec::new()),
+        let Some(piece) = found else { return Ok(Chunk { offset, bytes: Bytes::new() }) };
+
+        let start = piece.range().start;
+        let (within, bytes_max) = (offset.saturating_sub(start), bytes_max.max(1));
+        let bytes = match piece {
+            Piece::Stored(segment) => segment.read(store, within, bytes_max as u64).await?,
+            Piece::Memory(_, bytes) => {
+                let rest = &bytes[within as usize..];
+                rest[..rest.len().min(bytes_max)].to_vec()
+            }
         };
-        let mut bytes = Bytes::from(bytes).slice(offset.saturating_sub(start) as usize..);
-        bytes.truncate(bytes_max.max(1));
-        Ok(Chunk { offset: offset.max(start), bytes })
+        Ok(Chunk { offset: offset.max(start), bytes: bytes.into() })
     }
 
     /// Writes the unsaved bytes to the store, and returns the copy that has them as segments. They are not pinned yet.
-    pub(super) async fn stored(&self, store: &ArtifactStore) -> Result<Self, TaskError> {
+    /// A log that exceeds `bytes_max` loses its middle.
+    pub(super) async fn stored(&self, store: &ArtifactStore, bytes_max: u64) -> Result<Self, TaskError> {
         let mut next = self.clone();
-        for PartCopy { segments, is_cut, unsaved } in &mut next.parts {
-            for (mut offset, mut bytes) in std::mem::take(unsaved) {
-                if let Some(last) = segments.pop_if(|last| last.end() == offset && last.length < SEGMENT_BYTES) {
-                    (offset, bytes) = (last.offset, [last.read(store).await?, bytes].concat());
+        for part in &mut next.parts {
+            for (mut offset, mut bytes) in std::mem::take(&mut part.unsaved) {
+                if let Some(last) = part.segments.pop_if(|last| last.end() == offset && last.length < SEGMENT_BYTES) {
+                    (offset, bytes) = (last.offset, [last.read(store, 0, last.length).await?, bytes].concat());
                 }
-                segments.push(Segment::write(store, offset, bytes).await?);
-                if segments.len() > 2 * END_SEGMENTS {
-                    segments.remove(END_SEGMENTS);
-                    *is_cut = true;
-                }
+                let range = offset..offset + bytes.len() as u64;
+                let content = futures::stream::iter([Ok(Bytes::from(bytes))]).boxed();
+                part.segments.push(Segment::write(store, range, content).await?);
+            }
+
+            part.cut(bytes_max);
+            while let Some(group) = part.mergeable() {
+                let merged = Segment::merge(store, &part.segments[group.clone()]).await?;
+                part.segments.splice(group, [merged]);
             }
         }
         Ok(next)
@@ -227,17 +291,17 @@ mod tests {
         let mut copy = LogCopy::new(RunKey { task: TaskId([1; 16]), fence }, 1);
         assert!(!copy.append(STDOUT, 4, &chunk(4, "two ")), "a reader of the last lines leaves no hole");
         assert!(copy.append(STDOUT, 0, &chunk(0, "one ")));
-        copy = copy.stored(&store).await.unwrap();
+        copy = copy.stored(&store, 0).await.unwrap();
         assert_ne!(copy.digests(), [ContentDigest::of(b"one ")]);
         assert!(copy.append(STDOUT, 0, &chunk(0, "one two ")));
         assert_eq!(text(&copy, &store).await, "one two ");
-        copy = copy.stored(&store).await.unwrap();
+        copy = copy.stored(&store, 0).await.unwrap();
         assert_eq!((copy.digests().len(), text(&copy, &store).await.as_str()), (1, "one two "));
 
         // Each response follows a gap at the provider, and so begins a segment.
         for number in 1..=64 {
             assert!(copy.append(STDOUT, copy.end(STDOUT), &chunk(number * 1000, &format!("{number} "))));
-            copy = copy.stored(&store).await.unwrap();
+            copy = copy.stored(&store, 0).await.unwrap();
         }
         let kept = text(&copy, &store).await;
         assert!(kept.starts_with("one two 1 2 ") && kept.ends_with("63 64 "), "{kept}");
@@ -245,5 +309,25 @@ mod tests {
 
         assert!(copy.append(Part::Index, 0, &chunk(0, &"m".repeat(Mark::BYTES + 5))));
         assert_eq!(copy.end(Part::Index), Mark::BYTES as u64);
+    }
+
+    #[tokio::test]
+    async fn a_copy_that_fits_the_storage_is_whole_in_few_segments() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = ArtifactStore::open(dir.path().join("store"), &dir.path().join("key"), 0).unwrap();
+        let fence = Fence { epoch: Epoch { counter: 1, member: MemberId(1) }, attempt: 1 };
+        let mut copy = LogCopy::new(RunKey { task: TaskId([1; 16]), fence }, 1);
+
+        for number in 0..82 {
+            let offset = copy.end(STDOUT);
+            assert!(copy.append(STDOUT, offset, &Chunk { offset, bytes: vec![number; SEGMENT_BYTES as usize].into() }));
+            copy = copy.stored(&store, 1 << 30).await.unwrap();
+        }
+        assert_eq!((copy.size(STDOUT), copy.digests().len()), (82 * SEGMENT_BYTES, 82 - MERGED_SEGMENTS + 1));
+
+        for number in 0..82 {
+            let last = (u64::from(number) + 1) * SEGMENT_BYTES - 1;
+            assert_eq!(copy.read(&store, STDOUT, last, 1).await.unwrap().bytes[..], [number]);
+        }
     }
 }

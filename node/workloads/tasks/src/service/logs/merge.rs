@@ -17,6 +17,9 @@ const ENTRY_BYTES: u64 = 64 << 10;
 const ENTRIES_MAX: usize = 4096;
 /// The most reads of a provider's index in one call, so that an endless one cannot hold the reader.
 const INDEX_READS_MAX: u32 = 256;
+/// A search of the index ends within about this many marks of its target, or after this many reads.
+const SEEK_MARKS: u64 = 4096;
+const SEEK_READS_MAX: u32 = 64;
 
 /// Bytes that were written to one stream at one time.
 #[derive(Debug)]
@@ -107,13 +110,47 @@ impl Merger {
     }
 
     async fn read_marks(&mut self, log: &RunLog<'_>) -> Result<(), TaskError> {
-        let chunk = log.read(Part::Index, self.index_offset, READ_BYTES / 8).await?;
+        let mut chunk = log.read(Part::Index, self.index_offset, READ_BYTES / 8).await?;
+
+        // A reader of a long log's last lines must not read all of its index.
+        let last = (0_u64..).zip(Mark::decode(&chunk.bytes)).last();
+        if let Some((number, _)) = last.filter(|(number, mark)| *number >= SEEK_MARKS && self.has_passed(*mark)) {
+            let offset = self.seek(log, chunk.offset.saturating_add(number * Mark::BYTES as u64)).await?;
+            chunk = log.read(Part::Index, offset, READ_BYTES / 8).await?;
+        }
+
         if chunk.offset > self.index_offset {
             self.at_ms = 0;
         }
         self.marks.extend(Mark::decode(&chunk.bytes));
         self.index_offset = chunk.offset.saturating_add((self.marks.len() * Mark::BYTES) as u64);
         Ok(())
+    }
+
+    /// Whether nothing that is still to be returned was written before `mark`.
+    fn has_passed(&self, mark: Mark) -> bool {
+        (0..STREAMS.len()).all(|number| self.chunks[number].offset >= mark.offsets[number].min(self.until[number]))
+    }
+
+    /// Exponential search of the index for one of the last marks that have been passed. That at offset `passed` has.
+    async fn seek(&self, log: &RunLog<'_>, mut passed: u64) -> Result<u64, TaskError> {
+        let (mut step, mut is_growing) = (SEEK_MARKS, true);
+        for _ in 0..SEEK_READS_MAX {
+            let offset = passed.saturating_add(step.saturating_mul(Mark::BYTES as u64));
+            let chunk = log.read(Part::Index, offset, Mark::BYTES).await?;
+            let mark = Mark::decode(&chunk.bytes).next();
+            if mark.is_some_and(|mark| self.has_passed(mark)) {
+                passed = chunk.offset;
+            } else {
+                is_growing = false;
+            }
+
+            step = if is_growing { step.saturating_mul(2) } else { step / 2 };
+            if step < SEEK_MARKS {
+                break;
+            }
+        }
+        Ok(passed)
     }
 
     /// Moves the bytes of a stream that lie before `end` into entries.
