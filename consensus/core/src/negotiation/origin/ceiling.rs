@@ -31,6 +31,8 @@ pub struct CeilingWatch {
     pub is_close: bool,
     /// The run whose results are paid for. A fetch that has begun is not held again.
     fetching: Option<Fence>,
+    /// A user has cancelled a task that a limit had stopped, while its results waited for their payment.
+    pub(super) is_given_up: bool,
 }
 
 impl Task {
@@ -259,8 +261,8 @@ impl Origin {
 
         // A user's cancellation gives the results up. If a limit has stopped the run, they wait for its owner.
         let reason = Reason::new(ReasonCode::BudgetExceeded, shortfall.detail.clone());
-        let is_given_up = task.custody.cancel.as_ref().is_some_and(|cancel| !cancel.by.is_budget);
-        if is_given_up {
+        let is_cancelled = task.custody.cancel.as_ref().is_some_and(|cancel| !cancel.by.is_budget);
+        if is_cancelled || task.ceiling_watch.is_given_up {
             task.set_shortfall(None);
             let why = "its results were not fetched, because their egress would exceed its quote or a budget";
             self.lose(now, id, Reason::new(ReasonCode::BudgetExceeded, why), out);

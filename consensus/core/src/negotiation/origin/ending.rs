@@ -30,6 +30,9 @@ impl Origin {
     pub(crate) fn cancel(&mut self, now: Now, id: TaskId, by: Canceller, out: &mut Outbox) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let asked_before = task.custody.cancel.is_some();
+        let is_unpaid = matches!(task.phase, Phase::Collecting(..)) && task.shown == Some(ReasonCode::BudgetExceeded);
+        task.ceiling_watch.is_given_up |= asked_before && is_unpaid && !by.is_budget;
+
         if task.custody.cancel(CancelMark { by: by.clone(), at: now.wall }).is_err() || asked_before {
             return;
         }

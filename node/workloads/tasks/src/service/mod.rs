@@ -334,7 +334,12 @@ impl TaskService {
         }
         let mut watch = self.read_model().watch();
         let task = self.find(id)?;
-        if task.custody.end.is_some() || task.custody.cancel.is_some() {
+
+        // After a limit has stopped a task, a user's cancellation gives up the results that wait for their payment.
+        let is_cancelled = task.custody.cancel.as_ref().is_some_and(|cancel| {
+            !cancel.by.is_budget || task.summary.state != consensus_core::negotiation::TaskState::Finishing
+        });
+        if task.custody.end.is_some() || is_cancelled {
             return Ok(self.view(&task));
         }
         let (me, custody) = (self.parts.mesh.me(), &task.custody);
