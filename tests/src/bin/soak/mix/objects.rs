@@ -67,11 +67,6 @@ impl Kind {
     pub fn is_in_small_world(self) -> bool {
         matches!(self, Self::Gang | Self::Service | Self::Dataset | Self::Result)
     }
-
-    /// Whether its content is in the nodes' stores.
-    pub fn is_stored(self) -> bool {
-        self.has_results() || matches!(self, Self::Dataset | Self::Output)
-    }
 }
 
 /// What the manual allows the events since an object's last check to have done to it.

@@ -4,6 +4,7 @@ pub mod alerts;
 mod contents;
 pub mod continuity;
 mod emptiness;
+pub mod keeping;
 pub mod limits;
 pub mod machines;
 mod ownership;

@@ -99,11 +99,14 @@ pub fn fill_disk(world: &mut World, outage: Duration) -> anyhow::Result<()> {
     worker.disk.resize(u64::from(DISK_MIB) << 20)
 }
 
-/// A worker dies with its volumes, and is removed before its replacement joins.
 pub fn replace_worker(world: &mut World, outage: Duration) -> anyhow::Result<()> {
     let index = draw_worker(world)?;
     let name = world.regions[world.seller].workers[index].name.clone();
+    scrap_worker(world, &name, outage)
+}
 
+/// A worker of the rack dies with its volumes, and is removed before its replacement joins.
+pub fn scrap_worker(world: &mut World, name: &str, outage: Duration) -> anyhow::Result<()> {
     for object in &mut world.objects {
         let volume = match object.kind {
             Kind::Volume => format!("volumes/{}", object.name),
@@ -115,7 +118,7 @@ pub fn replace_worker(world: &mut World, outage: Duration) -> anyhow::Result<()>
     }
 
     let seller = &mut world.regions[world.seller];
-    drop(seller.workers.remove(index));
+    seller.workers.retain(|worker| worker.name != name);
     seller.operate(&format!("worker remove {name} --force --yes"))?;
     sleep(outage);
 

@@ -8,6 +8,7 @@ mod nodes;
 mod removals;
 
 use super::MixOptions;
+use super::checks::keeping::Work;
 use super::findings::{Check, Findings};
 use super::objects::{Kind, Object};
 use super::registry::RegistryClients;
@@ -35,6 +36,7 @@ pub enum Event {
     Switch,
     OriginRestored,
     ProviderRestored,
+    DisksLost,
     Cordon,
     Drain,
     Reboot,
@@ -133,7 +135,8 @@ impl Event {
     /// The position of the region at which it happens.
     fn draw_target(self, world: &mut World) -> usize {
         match self {
-            Self::OriginRestored | Self::UserRemoved | Self::ProjectRemoved | Self::DependencyDeleted => world.buyer,
+            Self::OriginRestored | Self::DisksLost => world.buyer,
+            Self::UserRemoved | Self::ProjectRemoved | Self::DependencyDeleted => world.buyer,
             // Months are closed by their provider, and results expire at their origin.
             Self::ClockAhead => [world.buyer, world.seller][world.random.random_range(0..2)],
             Self::ClockBehind => world.random.random_range(0..world.regions.len()),
@@ -149,7 +152,7 @@ impl Event {
     /// Whether the event at the region `at` counts as a test of `object`.
     fn meets(self, object: &Object, at: usize) -> bool {
         match self {
-            Self::Upgrade => true,
+            Self::Upgrade | Self::DisksLost => true,
             Self::DaysLater | Self::MonthsLater => object.kind != Kind::Elastic,
             Self::VolumeMoved => object.kind == Kind::Volume,
             Self::OriginRestored | Self::UserRemoved | Self::ProjectRemoved | Self::DependencyDeleted => {
@@ -234,6 +237,19 @@ fn draw_network_events(seed: u64, kinds: &[Event], count: usize) -> VecDeque<Eve
     events.collect()
 }
 
+/// The buyer's node loses its disk, and then the worker that has a workspace's home.
+fn lose_disks(world: &mut World, outage: Duration, findings: &mut Findings) -> anyhow::Result<()> {
+    let work = Work::make(world)?;
+    let host = work.host(world)?;
+
+    nodes::restore(world, world.buyer, findings)?;
+    world.wait_until_whole()?;
+    capacity::scrap_worker(world, &host, outage)?;
+
+    work.check(world, findings);
+    Ok(())
+}
+
 /// Applies an event and heals it. Fails if the federation does not recover.
 pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyhow::Result<()> {
     let at = event.draw_target(world);
@@ -260,6 +276,7 @@ pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyho
         Event::Takeover => nodes::take_over(world, at, findings)?,
         Event::Switch => nodes::switch(world, at, findings)?,
         Event::OriginRestored | Event::ProviderRestored => nodes::restore(world, at, findings)?,
+        Event::DisksLost => lose_disks(world, outage, findings)?,
         Event::Upgrade => nodes::upgrade(world, findings)?,
         Event::DaysLater => nodes::skip_days(world, 9, findings)?,
         Event::MonthsLater => nodes::skip_days(world, 104, findings)?,

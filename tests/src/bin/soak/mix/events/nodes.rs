@@ -1,6 +1,7 @@
 //! Events at nodes: outages, standbys, restores, upgrades and the passing of time.
 
-use crate::mix::findings::Findings;
+use crate::mix::checks::keeping::Work;
+use crate::mix::findings::{Check, Findings};
 use crate::mix::objects::{self, Kind};
 use crate::mix::region::{DISK_MIB, Node};
 use crate::mix::world::World;
@@ -124,11 +125,9 @@ pub fn switch(world: &mut World, at: usize, findings: &mut Findings) -> anyhow::
 
 /// Backs a node up, lets the users go on, destroys its disk and restores it.
 pub fn restore(world: &mut World, at: usize, findings: &mut Findings) -> anyhow::Result<()> {
-    let has_artifacts = world.random.random_bool(0.5);
     let config = format!("--config {}.toml", world.regions[at].node.name);
-    let flag = if has_artifacts { "--artifacts" } else { "" };
     checks::machines::settle(world, findings);
-    world.shell.run(&format!("causeway backup backup.tar {config} {flag}"))?;
+    world.shell.run(&format!("causeway backup backup.tar {config}"))?;
 
     let backed_up = world.objects.len();
     machines::act_after_backup(world, at, findings);
@@ -146,11 +145,9 @@ pub fn restore(world: &mut World, at: usize, findings: &mut Findings) -> anyhow:
         object.allowed.absence |= object.home == at && is_new && !is_in_custody;
 
         if object.home == at || object.provider == at {
-            // The other tasks have not written anything yet.
-            let has_content = object.is_written || matches!(object.kind, Kind::Dataset | Kind::Array);
-            let is_in_backup = has_artifacts && object.is_written;
-            object.allowed.loss |= object.kind.is_stored() && has_content && !is_in_backup;
-            object.saved = object.saved.take().filter(|_| has_artifacts || has_custodians);
+            // These may have been stored after the backup, and too late for a copy. Other tasks have written nothing yet.
+            object.allowed.loss |= !object.is_written && matches!(object.kind, Kind::Dataset | Kind::Array);
+            object.saved = object.saved.take().filter(|_| has_custodians);
         }
     }
 
@@ -194,6 +191,7 @@ pub fn upgrade(world: &mut World, findings: &mut Findings) -> anyhow::Result<()>
 /// Restarts all nodes and workers at a later date.
 pub fn skip_days(world: &mut World, days: u32, findings: &mut Findings) -> anyhow::Result<()> {
     checks::settle(world, findings);
+    let work = Work::make(world)?;
 
     // The cloud cannot restart a machine with another clock.
     for elastic in world.objects.clone().iter().filter(|object| object.kind == Kind::Elastic) {
@@ -211,7 +209,7 @@ pub fn skip_days(world: &mut World, days: u32, findings: &mut Findings) -> anyho
 
     world.rentals.note_skipped_days(days);
 
-    // Results expire after a week, and long tasks and bookings end within a month.
+    // Results that were downloaded expire after a week, and long tasks and bookings end within a month.
     for object in &mut world.objects {
         let has_term = object.kind.is_long_task() || object.kind == Kind::Booking;
         object.allowed.loss |= object.kind.has_results() || (has_term && days > 30);
@@ -236,5 +234,9 @@ pub fn skip_days(world: &mut World, days: u32, findings: &mut Findings) -> anyho
     world.wait_until_whole()?;
 
     // Tokens expire too.
-    world.regions.iter_mut().try_for_each(|region| region.add_user())
+    world.regions.iter_mut().try_for_each(|region| region.add_user())?;
+
+    findings.record(Check::Emptiness, "the expiry", work.wait_for_expiry(world));
+    work.check(world, findings);
+    Ok(())
 }
