@@ -72,6 +72,7 @@ export const ALERT_KINDS: Record<string, Pair> = {
   one_copy: ['Data has only one copy', '数据仅剩一个副本'],
   quote_too_low: ["A task's quote or budget is too low", '任务的报价上限或预算不足'],
   rent_uncovered: ['A hard limit does not cover the rent', '硬性限额不足以支付租金'],
+  results_expiring: ['Unfetched results expire soon', '尚未取回的结果即将过期'],
   storage_short: ['Space for results is short', '结果存储空间不足'],
   checkpoint_lost: ['A checkpoint is lost', '检查点已丢失'],
   inputs_lost: ['Inputs of waiting tasks are lost', '等待中任务的输入已丢失'],
@@ -170,6 +171,7 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   user_rejected: '如该用户已离职，请取消其任务并停用其账号；已暂停的 API 令牌会在其下次登录后恢复。',
   dataset_lost: '请用 causeway data put 重新上传，或从含文件的备份恢复，或删除该版本。',
   one_copy: '请下载这些数据，或用 causeway data copy 增加副本。',
+  results_expiring: '请下载结果，或用 causeway result keep 延长保留时间。',
   storage_short: '请下载结果，或用 causeway result list 查看并删除不再需要的结果。',
   checkpoint_lost:
     '运行中的任务会在下次保存时替换它。已结束的任务可用 causeway task retry --fresh 重新开始，或用 causeway result delete 放弃。',

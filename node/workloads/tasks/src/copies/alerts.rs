@@ -1,6 +1,6 @@
 //! Tells owners about lost files, single copies, and runs whose work is not being saved.
 
-use super::{RepairError, wants_second_copy};
+use super::{RepairError, wants_second_copy, warning};
 use crate::negotiation::TaskEntry;
 use crate::records::copies::CopyState;
 use crate::service::TaskService;
@@ -44,6 +44,15 @@ pub fn watch(service: Arc<TaskService>, alerts: Alerts, stop: &CancellationToken
     background::spawn("store_space", space);
 
     let state = (service, alerts);
+    if !state.0.parts.keeps_unfetched {
+        let interval = warning::check_interval(state.0.parts.results_ms);
+        background::every("expiry_warnings", interval, stop, state.clone(), |(service, alerts)| async move {
+            if let Err(error) = warning::warn(service, &alerts).await {
+                tracing::warn!(%error, "failed to warn of expiring results");
+            }
+        });
+    }
+
     let started = tokio::time::Instant::now();
     background::every("loss_alerts", LOSS_INTERVAL, stop, state.clone(), move |(service, alerts)| {
         // A restart forgets the faults until the first checks have found them again.

@@ -4,7 +4,8 @@
 //! `node-datasets` for datasets and snapshots. `inputs` makes the second copy of large inputs.
 //! `scrub` reads the store, so that the loop sees damage as a missing file.
 //! `losses` starts it for a file that is no longer whole, and decides what has no copy left.
-//! `alerts` tells owners what could not be repaired. `expiry` shows and extends how long results stay.
+//! `alerts` tells owners what could not be repaired. `expiry` shows and extends how long results stay, and
+//! `warning` announces an expiry that no download has begun.
 
 mod alerts;
 mod expiry;
@@ -14,6 +15,7 @@ mod repair;
 mod scrub;
 mod tasks;
 mod view;
+mod warning;
 
 pub use alerts::{DATASET_LOST, ONE_COPY, watch};
 pub use repair::{Outcome, RepairError, Repairer, Repairs, Subject};

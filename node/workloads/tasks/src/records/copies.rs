@@ -50,6 +50,8 @@ pub(crate) struct CopyState {
     /// The same for the large inputs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_copied_inputs: bool,
+    /// At the origin: the time of expiry that the owner was warned of, in Unix ms.
+    pub warned_of_ms: Option<u64>,
     /// At the origin of a closed task: whether no provider has files any more that its runs left behind.
     pub has_collected_left_behind: bool,
 }
