@@ -150,12 +150,14 @@ impl Datasets {
         Ok(found)
     }
 
-    /// The size of the copies of other homes, and its limit.
+    /// The size of the copies of other homes, in which shared chunks count once, and its limit.
     pub(crate) fn guest_bytes(&self) -> Result<(u64, u64), Reason> {
         let mut used = 0_u64;
         for row in COPIES.rows(self.records()) {
             let ((home, _), copy) = row.map_err(failed)?;
-            used = used.saturating_add(if home == self.me { 0 } else { copy.content.size_bytes });
+            if home != self.me {
+                used = used.saturating_add(copy.added_bytes.unwrap_or(copy.content.size_bytes));
+            }
         }
         let (_, disk_bytes) = self.parts.cache.own().disk().map_err(failed)?;
         Ok((used, self.settings()?.guest_bytes_max.unwrap_or(disk_bytes / 4)))

@@ -212,6 +212,9 @@ pub(crate) struct StoredCopy {
     /// Set once its home has asked to rent it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sharing: Option<Sharing>,
+    /// The bytes that it adds to the earlier ones among those, as of the last call about its rent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub added_bytes: Option<u64>,
     /// Whether its home last reported that another region stores it too.
     #[serde(default)]
     pub has_other_copy: bool,
@@ -243,6 +246,7 @@ impl StoredCopy {
             abandoned_ms: None,
             whole_rent: None,
             sharing: None,
+            added_bytes: None,
             has_other_copy: false,
         }
     }

@@ -46,17 +46,14 @@ impl Datasets {
         Ok(Some(copy))
     }
 
-    /// The period that would begin now for a copy with the price `whole`. The caller holds the lock of the copies.
+    /// The period that would begin now for a copy with the price `whole`. Also records its share of the bytes. The caller
+    /// holds the lock of the copies.
     pub(crate) async fn due_rent(
         &self,
         home: MemberId,
         rent: &Rent,
         whole: &RentalPeriod,
     ) -> Result<RentalPeriod, Reason> {
-        if whole.price_hour_micro == 0 {
-            return Ok(part_of(whole, whole.size_bytes));
-        }
-
         let key = (home, rent.project.clone());
         let is_known = lock(&self.shares).contains_key(&key);
         if !is_known {
@@ -69,6 +66,10 @@ impl Datasets {
         }
 
         let bytes = lock(&self.shares).get(&key).and_then(|shares| shares.get(&rent.version).copied());
+        if let Some(copy) = self.copy(home, rent.version)?.filter(|copy| copy.added_bytes != bytes) {
+            let copy = StoredCopy { added_bytes: bytes, ..copy };
+            COPIES.store(self.records(), &(home, rent.version), &copy).await.map_err(failed)?;
+        }
         Ok(part_of(whole, bytes.unwrap_or(whole.size_bytes)))
     }
 

@@ -108,7 +108,7 @@ async fn deleting_a_copy_does_not_turn_off_the_copies_of_later_versions() {
 
 #[tokio::test(start_paused = true)]
 async fn shared_chunks_are_charged_once_and_pass_to_the_next_version() {
-    let (_network, home, _host) = regions().await;
+    let (_network, home, host) = regions().await;
     let mut bytes = vec![0; 24 << 20];
     rand::rngs::StdRng::seed_from_u64(1).fill_bytes(&mut bytes);
     home.put_with(NAME, &bytes, 2).await;
@@ -119,6 +119,7 @@ async fn shared_chunks_are_charged_once_and_pass_to_the_next_version() {
     next_check().await;
     let rent = rents(&home);
     assert!(rent[0] == PRICE_HOUR_MICRO && (1..PRICE_HOUR_MICRO / 2).contains(&rent[1]), "{rent:?}");
+    assert!(host.datasets.cache_view().unwrap().guest_bytes < 36 << 20);
 
     home.datasets.delete(node_testkit::PROJECT, &format!("{NAME}@1").parse().unwrap()).await.unwrap();
     run_for(20 * SECOND).await;
