@@ -191,8 +191,8 @@ mod tests {
         assert_eq!(later(&changes, until(20_000)), (vec![10_002], true));
 
         changes.push(write("best", 30_000, false));
-        changes.extend(rows(&[30_001, 31_000]));
-        assert_eq!(later(&changes, until(31_500)), (vec![31_000], false));
+        changes.extend(rows(&[30_001, 31_200]));
+        assert_eq!(later(&changes, until(31_500)), (vec![31_200], false));
     }
 
     #[test]

@@ -106,6 +106,25 @@ fn outputs_are_restored_as_they_were_at_the_save() {
 }
 
 #[test]
+fn rows_that_are_noticed_together_are_divided_at_the_save() {
+    let run = Run::begin(0, 1, None);
+    let mut rows = fs::File::create(run.path("out/rows")).unwrap();
+    for step in 1..=5 {
+        std::thread::sleep(Duration::from_millis(400));
+        rows.write_all(format!("row {step}\n").as_bytes()).unwrap();
+        if step == 3 {
+            fs::write(run.path("out/ck/step"), "3").unwrap();
+        }
+        if step < 3 {
+            run.outputs.notice();
+        }
+    }
+
+    let next = Run::begin(0, 1, run.pack().as_deref());
+    assert_eq!(next.read("out/rows").unwrap(), "row 1\nrow 2\nrow 3\n");
+}
+
+#[test]
 fn outputs_alone_are_no_save_and_restored_ones_are_saved_again() {
     let run = Run::begin(0, 1, None);
     run.write("best.pt", "1");

@@ -108,6 +108,13 @@ impl Timeline {
     }
 
     fn update(&mut self, entry: Entry, is_open: bool) {
+        let missed = self.current.get(&entry.path).and_then(|before| before.missed_until(&self.places, &entry));
+        for entry in missed.into_iter().flatten().chain([entry]) {
+            self.replace(entry, is_open);
+        }
+    }
+
+    fn replace(&mut self, entry: Entry, is_open: bool) {
         let before = self.current.get(&entry.path);
         if before.is_some_and(|before| before.is(&entry)) {
             return self.set_open(&entry.path, is_open);

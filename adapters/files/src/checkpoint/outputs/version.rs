@@ -9,11 +9,24 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A longer file that has this much of a version's beginning and of its end in place was appended to.
 const END_BYTES: u64 = 2048;
 /// A file of this length is copied whenever it changes.
 pub(super) const SMALL_BYTES: u64 = 4096;
+/// Rows that are longer, or further apart, are not looked for in a file's growth.
+const ROW_BYTES_MAX: u64 = 4096;
+const ROW_INTERVAL_MAX: Duration = Duration::from_secs(1);
+const MISSED_ROWS_MAX: u64 = 256;
+
+/// The line that a change has appended.
+#[derive(Debug, Clone, Copy)]
+struct Row {
+    bytes: u64,
+    /// The time since the previous change.
+    interval: Duration,
+}
 
 #[derive(Debug, Clone)]
 pub(super) struct Version {
@@ -27,6 +40,7 @@ pub(super) struct Version {
     /// A copy of a file, or a link's target.
     pub content: Option<Arc<[u8]>>,
     ends: Option<u64>,
+    row: Option<Row>,
 }
 
 fn read_at(file: &File, offset: u64, length: u64) -> io::Result<Vec<u8>> {
@@ -42,13 +56,13 @@ fn hash_ends(file: &File, length: u64) -> Option<u64> {
 
 impl Version {
     pub fn of_input(entry: Entry) -> Self {
-        Self { is_input: true, is_open: false, closed_bytes: entry.size, content: None, ends: None, entry }
+        Self { is_input: true, is_open: false, closed_bytes: entry.size, content: None, ends: None, row: None, entry }
     }
 
     /// Examines an entry that replaces `before`. Also returns whether the file has only grown.
     pub fn observe(places: &Places, entry: Entry, is_open: bool, before: Option<&Self>) -> (Self, bool) {
         let closed_bytes = if is_open { before.map_or(0, |before| before.closed_bytes) } else { entry.size };
-        let mut version = Self { entry, is_input: false, is_open, closed_bytes, content: None, ends: None };
+        let mut version = Self { entry, is_input: false, is_open, closed_bytes, content: None, ends: None, row: None };
         if version.entry.kind.is_symlink() {
             version.content = version.read_link(places);
         }
@@ -56,7 +70,43 @@ impl Version {
         let Ok(file) = version.open(places) else { return (version, false) };
         version.ends = hash_ends(&file, version.entry.size);
         let is_append = before.is_some_and(|before| before.is_part_of(&file, &version.entry));
+        version.row = before.filter(|_| is_append).and_then(|before| before.row_until(&file, &version.entry));
         (version, is_append)
+    }
+
+    fn row_until(&self, file: &File, now: &Entry) -> Option<Row> {
+        let bytes = Some(now.size - self.entry.size).filter(|bytes| (1..=ROW_BYTES_MAX).contains(bytes))?;
+        let interval = now.changed.duration_since(self.entry.changed).ok().filter(|it| *it <= ROW_INTERVAL_MAX)?;
+
+        let added = read_at(file, self.entry.size, bytes).ok()?;
+        (added.iter().position(|byte| *byte == b'\n') == Some(added.len() - 1)).then_some(Row { bytes, interval })
+    }
+
+    /// The states between this version and `now` of a file that gets one row at a time. On a busy server, several rows
+    /// may be noticed at once, and a save may lie between them. They are dated back at their usual interval.
+    pub fn missed_until(&self, places: &Places, now: &Entry) -> Option<Vec<Entry>> {
+        let row = self.row?;
+        let growth = now.size.checked_sub(self.entry.size);
+        let growth = growth.filter(|bytes| (row.bytes + 2..=row.bytes * MISSED_ROWS_MAX).contains(bytes))?;
+        let file = self.open(places).ok().filter(|file| self.is_part_of(file, now))?;
+
+        let added = read_at(&file, self.entry.size, growth).ok()?;
+        let lengths: Vec<u64> = added.split_inclusive(|byte| *byte == b'\n').map(|line| line.len() as u64).collect();
+        let interval = row.interval.min(now.changed.duration_since(self.entry.changed).ok()? / lengths.len() as u32);
+        let are_alike = lengths.iter().all(|bytes| bytes.abs_diff(row.bytes) <= (row.bytes / 4).max(1));
+        if !are_alike || interval < row.interval / 2 {
+            return None;
+        }
+
+        let mut missed = Vec::new();
+        let mut entry = now.clone();
+        for bytes in lengths[1..].iter().rev() {
+            entry.size -= bytes;
+            entry.changed -= interval;
+            missed.push(entry.clone());
+        }
+        missed.reverse();
+        Some(missed)
     }
 
     fn read_link(&self, places: &Places) -> Option<Arc<[u8]>> {
