@@ -1,12 +1,12 @@
 //! The second copy of an upload: its quote, where it may go, and the rent for shared chunks.
 
-use super::{NAME, Region, Servers, regions};
+use super::{NAME, Region, regions};
 use crate::quote::accepted;
 use crate::rows::{COPIES, SALES};
 use node_api::datasets::{DatasetCacheSettings, OneCopyCause};
 use node_api::spending::CostEstimate;
 use node_tasks::copies::ONE_COPY;
-use node_testkit::{DAY, HOME, HOST, MINUTE, Network, Node, PRICE_HOUR_MICRO, SECOND, THIRD, run_for, skip};
+use node_testkit::{DAY, HOME, HOST, MINUTE, PRICE_HOUR_MICRO, SECOND, THIRD, run_for, skip};
 use rand::{Rng as _, SeedableRng as _};
 
 async fn next_check() {
@@ -47,7 +47,9 @@ async fn a_version_that_was_never_quoted_is_charged_nothing_until_its_owner_conf
 
 #[tokio::test(start_paused = true)]
 async fn a_region_of_its_own_shows_one_copy_and_accepts_no_later_price() {
-    let home = Region::start(Node::start(&Network::default(), HOME).await, Servers::default());
+    let (network, home, _host) = regions().await;
+    network.expel(HOST);
+    network.expel(THIRD);
     home.put_with(NAME, b"alone", 2).await;
     next_check().await;
 
