@@ -216,8 +216,8 @@ async fn neither_a_superseded_run_nor_another_rank_replaces_an_object() {
     assert!(done["reason"]["detail"].as_str().is_some_and(|detail| detail.contains("a later run")), "{done}");
     assert_eq!(server.get("results/model").await.unwrap(), b"new");
 
-    // Rank 0 comes last, and has the server copy a whole object and one in parts.
-    for (name, length) in [("small 章", 10), ("large", 17 << 20)] {
+    // Rank 0 comes last, and has the server copy the object that it replaces.
+    for (name, length) in [("small 章", 10), ("medium", 9 << 20), ("large", 17 << 20)] {
         for rank in [1, 2, 0] {
             upload_as_successor(&server, TaskId([1; 16]), Some(rank), &format!("p/{name}"), vec![rank as u8; length])
                 .await;

@@ -64,7 +64,7 @@ async fn all_that_a_run_wrote_can_be_fetched() {
 
     std::fs::write(folder.join("train.sh"), "mkdir -p .cache; echo c > .cache/junk; echo w > model.pt").unwrap();
     let (_, messages) = cli(&ring, "run -v --in r1 -- sh train.sh");
-    assert!(messages.contains("  model.pt") && messages.contains("r1 keeps them"), "{messages}");
+    assert!(messages.contains("  model.pt") && messages.contains("until their download"), "{messages}");
     assert!(!messages.contains("junk") && !messages.contains("  train.sh"), "{messages}");
     let line = messages.lines().find_map(|line| line.strip_prefix("  causeway task artifacts ")).unwrap();
     let (_, messages) = cli(&ring, &format!("task artifacts {line}"));

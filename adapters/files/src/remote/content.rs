@@ -1,6 +1,6 @@
 //! What an upload writes into an object: a file of the run, or a copy of another object, which the server makes.
 
-use super::guard::HeaderField;
+use super::guard::{Guard, HeaderField};
 use md5::{Digest as _, Md5};
 use std::fs::File;
 use std::io;
@@ -18,27 +18,26 @@ const PIECE_BYTES: u64 = 64 << 10;
 #[derive(Clone, Copy)]
 pub(super) enum Content<'a> {
     File(&'a Arc<File>),
-    /// The copy fails with 412 if the object has another ETag by then.
+    /// The object that `source` has found. It is always copied in parts, which are joined only if it has not changed
+    /// meanwhile. SeaweedFS refuses `x-amz-copy-source-if-match` for an object that has parts itself.
     Object {
         bucket: &'a str,
-        key: &'a str,
-        etag: &'a str,
+        source: &'a Guard<'a>,
     },
 }
 
 impl Content<'_> {
-    /// The header fields of the request that writes `range`, as a part or as a whole object.
-    pub fn fields(&self, range: Range<u64>, is_part: bool) -> io::Result<Vec<HeaderField>> {
+    /// The header fields of the request that writes `range` of `size` bytes.
+    pub fn fields(&self, range: Range<u64>, size: u64) -> io::Result<Vec<HeaderField>> {
         match *self {
             Self::File(file) => Ok(vec![("content-md5", data_encoding::BASE64.encode(&md5_of(file, range)?))]),
-            Self::Object { bucket, key, etag } => {
-                let extent = if is_part {
-                    ("x-amz-copy-source-range", format!("bytes={}-{}", range.start, range.end - 1))
-                } else {
-                    ("x-amz-metadata-directive", "REPLACE".to_owned())
-                };
-                let source = format!("/{bucket}/{}", encoded(key));
-                Ok(vec![("x-amz-copy-source", source), ("x-amz-copy-source-if-match", etag.to_owned()), extent])
+            Self::Object { bucket, source } => {
+                let mut fields = vec![("x-amz-copy-source", format!("/{bucket}/{}", encoded(source.key)))];
+                // Amazon S3 takes a range only of an object over 5 MB.
+                if size > PART_BYTES {
+                    fields.push(("x-amz-copy-source-range", format!("bytes={}-{}", range.start, range.end - 1)));
+                }
+                Ok(fields)
             }
         }
     }
@@ -50,10 +49,10 @@ fn encoded(key: &str) -> String {
     key.bytes().map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
 }
 
-/// The parts of content that is longer than [`PART_BYTES`].
+/// The parts of content of this size. There is at least one.
 pub(super) fn parts(size: u64) -> impl Iterator<Item = Range<u64>> {
     let part_bytes = PART_BYTES.max(size.div_ceil(PARTS_MAX));
-    (0..size.div_ceil(part_bytes)).map(move |index| index * part_bytes..size.min((index + 1) * part_bytes))
+    (0..size.div_ceil(part_bytes).max(1)).map(move |index| index * part_bytes..size.min((index + 1) * part_bytes))
 }
 
 pub(super) fn pieces(file: &Arc<File>, range: Range<u64>) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {

@@ -153,6 +153,11 @@ impl<'a> Guard<'a> {
         vec![(JOB_HEADER, run.job.to_string()), (RUN_HEADER, name_of(&run.key)), (RANK_HEADER, self.rank.to_string())]
     }
 
+    /// Whether the key holds something else by now.
+    pub async fn has_changed(&self) -> Result<bool, Failure> {
+        Ok(self.head().await? != self.found)
+    }
+
     /// Makes the next [`Self::condition`] read the key again.
     pub fn expire(&self) {
         self.is_fresh.set(false);
@@ -161,7 +166,7 @@ impl<'a> Guard<'a> {
     /// The header fields for the next attempt to write, or `None` if the key holds something else by now.
     pub async fn condition(&self) -> Result<Option<Vec<HeaderField>>, Failure> {
         let Some(run) = &self.session.settings.run else { return Ok(Some(Vec::new())) };
-        if !self.is_fresh.replace(false) && self.head().await? != self.found {
+        if !self.is_fresh.replace(false) && self.has_changed().await? {
             return Ok(None);
         }
 
@@ -201,7 +206,7 @@ impl<'a> Guard<'a> {
             }
             // If the object is unchanged, the server compares ETags wrongly.
             StatusCode::PRECONDITION_FAILED => {
-                if self.head().await? != self.found {
+                if self.has_changed().await? {
                     return Ok(None);
                 }
             }

@@ -242,12 +242,12 @@ impl<'a> Uploader<'a> {
                 if writer < rank && !is_variant {
                     return Ok(false);
                 }
-                if writer > rank && !is_variant && !self.copy_aside(store, name, object, writer).await? {
+                if writer > rank && !is_variant && !self.copy_aside(store, name, &guard, object, writer).await? {
                     continue;
                 }
             }
 
-            if self.write(store, Content::File(file), size, &guard).await? {
+            if self.write(store, file, size, &guard).await? {
                 self.is_unguarded.update(|is_unguarded| is_unguarded || !guard.had_condition());
                 return Ok(true);
             }
@@ -259,18 +259,23 @@ impl<'a> Uploader<'a> {
     }
 
     /// Copies the object of a higher rank to that rank's variant. Returns false if either key has changed meanwhile.
-    async fn copy_aside(&self, store: &Store<'_>, name: &Name<'_>, object: &Object, rank: u32) -> Result<bool, Reason> {
-        let (bucket, key, variant_key) = (store.bucket(), name.key(), name.variant_key(rank));
+    async fn copy_aside<'g>(
+        &self,
+        store: &Store<'_>,
+        name: &Name<'_>,
+        source: &'g Guard<'g>,
+        object: &Object,
+        rank: u32,
+    ) -> Result<bool, Reason> {
+        let (bucket, variant_key) = (store.bucket(), name.variant_key(rank));
         let guard = Guard::read(self.session, store, &variant_key, rank, false).await?;
         if guard.of_this_run().is_some() {
             return Ok(true);
         }
 
-        let copied = match object.etag.as_deref().zip(object.size_bytes) {
-            Some((etag, size)) => {
-                self.write(store, Content::Object { bucket: bucket.name(), key: &key, etag }, size, &guard).await
-            }
-            None => Err(Reason::new(ReasonCode::TransferFailed, "the server states no ETag or no length")),
+        let copied = match object.size_bytes {
+            Some(size) => self.multipart(store, Content::Object { bucket: bucket.name(), source }, size, &guard).await,
+            None => Err(Reason::new(ReasonCode::TransferFailed, "the server does not state its length")),
         };
         if matches!(copied, Ok(false)) {
             return Ok(false);
@@ -294,17 +299,11 @@ impl<'a> Uploader<'a> {
     }
 
     /// Writes the guard's object. Returns false if another writer was faster.
-    async fn write(
-        &self,
-        store: &Store<'_>,
-        content: Content<'_>,
-        size: u64,
-        guard: &Guard<'_>,
-    ) -> Result<bool, Reason> {
+    async fn write(&self, store: &Store<'_>, file: &Arc<File>, size: u64, guard: &Guard<'_>) -> Result<bool, Reason> {
         if size > PART_BYTES {
-            return self.multipart(store, content, size, guard).await;
+            return self.multipart(store, Content::File(file), size, guard).await;
         }
-        Ok(self.put(store, None, content, 0..size, guard).await?.is_some())
+        Ok(self.put(store, None, Content::File(file), 0..size, size, guard).await?.is_some())
     }
 
     async fn multipart(
@@ -330,13 +329,20 @@ impl<'a> Uploader<'a> {
         self.unfinished.borrow_mut().push(begun);
 
         let sent = parts(size).zip(1_u16..);
-        let sent = sent.map(|(range, number)| self.put(store, Some((number, id.as_str())), content, range, guard));
+        let sent =
+            sent.map(|(range, number)| self.put(store, Some((number, id.as_str())), content, range, size, guard));
         let etags: Vec<Option<String>> = stream::iter(sent).buffered(PARTS_AT_ONCE).try_collect().await?;
         let Some(etags) = etags.into_iter().collect::<Option<Vec<String>>>() else { return Ok(false) };
 
         // The parts may have taken hours.
         guard.expire();
         let complete = async || {
+            if let Content::Object { source, .. } = content
+                && source.has_changed().await?
+            {
+                return Ok(false);
+            }
+
             let Some(condition) = guard.condition().await? else { return Ok(false) };
             let action = bucket.complete_multipart_upload(credentials, key, &id, etags.iter().map(String::as_str));
             let url = sign(action.clone(), &condition);
@@ -384,16 +390,15 @@ impl<'a> Uploader<'a> {
         part: Option<(u16, &str)>,
         content: Content<'_>,
         range: Range<u64>,
+        size: u64,
         guard: &Guard<'_>,
     ) -> Result<Option<String>, Reason> {
         let (http, credentials) = (&self.session.http, store.credentials.as_ref());
         let attempt = async || {
-            let mut fields = content.fields(range.clone(), part.is_some())?;
+            let mut fields = content.fields(range.clone(), size)?;
             if part.is_none() {
                 let Some(condition) = guard.condition().await? else { return Ok(None) };
-                fields.extend(guard.mark());
-                // The refusal of a copy would not show which of two conditions has failed.
-                fields.extend(condition.into_iter().filter(|_| matches!(content, Content::File(_))));
+                fields.extend(guard.mark().into_iter().chain(condition));
             }
 
             let bucket = store.bucket();
@@ -402,7 +407,7 @@ impl<'a> Uploader<'a> {
                 None => sign(bucket.put_object(credentials, guard.key), &fields),
             };
             let request = with_fields(http.client.put(url), &fields);
-            let Content::File(file) = content else { return self.send_copy(store, request).await };
+            let Content::File(file) = content else { return self.send_copy(store, request).await.map(Some) };
 
             let sent = Arc::new(AtomicU64::new(0));
             let counter = Arc::clone(&sent);
@@ -417,16 +422,12 @@ impl<'a> Uploader<'a> {
         Ok(etag)
     }
 
-    /// Returns the ETag of the copy, or `None` if its source has changed.
-    async fn send_copy(&self, store: &Store<'_>, request: RequestBuilder) -> Result<Option<String>, Failure> {
+    /// Returns the ETag of the copied part.
+    async fn send_copy(&self, store: &Store<'_>, request: RequestBuilder) -> Result<String, Failure> {
         let response = self.session.http.send(request.header("content-length", 0), &AtomicU64::new(0)).await?;
-        if response.status() == StatusCode::PRECONDITION_FAILED {
-            return Ok(None);
-        }
-
         let text = http::text(store.successful(response).await?).await?;
         let etag = element(&text, "ETag").ok_or_else(not_s3)?;
-        Ok(Some(etag.replace("&quot;", "\"").replace("&#34;", "\"")))
+        Ok(etag.replace("&quot;", "\"").replace("&#34;", "\""))
     }
 }
 

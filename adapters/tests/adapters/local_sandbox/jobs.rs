@@ -162,8 +162,8 @@ async fn the_last_checkpoint_precedes_the_uploads(machine: Machine) {
     let adapter = machine.open(Network::Host, |_| {}).await;
     adapter.submit_job(wanted, options).await.unwrap();
 
-    // The check of the destination, then the upload.
-    for (status, is_saved) in [(200, false), (400, true)] {
+    // The check of the destination, then that of the key, then the upload.
+    for (status, is_saved) in [(200, false), (200, true), (400, true)] {
         let (mut stream, _) = tokio::time::timeout(timing::DEADLINE, store.accept()).await.unwrap().unwrap();
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {

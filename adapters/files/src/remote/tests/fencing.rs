@@ -30,6 +30,8 @@ impl Stored {
 #[derive(Default)]
 struct Bucket {
     objects: BTreeMap<String, Stored>,
+    /// Uploads in parts that have begun. Each gets one part, which is a copy.
+    begun: BTreeMap<String, Stored>,
     is_write_only: bool,
     lacks_conditions: bool,
     /// Written by someone else just before the next `PUT` arrives.
@@ -48,6 +50,22 @@ impl Bucket {
             };
         }
 
+        let mark = head.lines().filter(|line| line.starts_with("x-amz-meta-")).flat_map(|line| [line, "\r\n"]);
+        let mut stored = Stored { content: String::from_utf8(body.to_vec()).unwrap(), mark: mark.collect() };
+        if let Some(source) = field("x-amz-copy-source") {
+            let part = self.begun.get_mut(key).unwrap();
+            part.content.clone_from(&self.objects[source.strip_prefix("/b/").unwrap()].content);
+            return response(200, "", &format!("<ETag>{}</ETag>", part.etag()));
+        }
+        if method == "POST" {
+            let Some(joined) = self.begun.remove(key) else {
+                self.begun.insert(key.to_owned(), stored);
+                let root = "InitiateMultipartUploadResult";
+                return response(200, "", &format!("<{root}><UploadId>u</UploadId></{root}>"));
+            };
+            stored = joined;
+        }
+
         self.objects.extend(self.racing.take().map(|other| (key.to_owned(), other)));
         let etag = self.objects.get(key).map(Stored::etag);
         let holds = match (field("if-match"), field("if-none-match")) {
@@ -59,15 +77,9 @@ impl Bucket {
             return response(412, "", "");
         }
 
-        let content = match field("x-amz-copy-source") {
-            Some(source) => self.objects[source.strip_prefix("/b/").unwrap()].content.clone(),
-            None => String::from_utf8(body.to_vec()).unwrap(),
-        };
-        let mark = head.lines().filter(|line| line.starts_with("x-amz-meta-")).flat_map(|line| [line, "\r\n"]);
-        let stored = Stored { content, mark: mark.collect() };
         let etag = stored.etag();
         self.objects.insert(key.to_owned(), stored);
-        response(200, &format!("etag: {etag}\r\n"), &format!("<ETag>{etag}</ETag>"))
+        response(200, &format!("etag: {etag}\r\n"), "<CompleteMultipartUploadResult/>")
     }
 }
 
