@@ -217,8 +217,9 @@ async fn a_log_is_whole_while_the_storage_has_room() {
     ring.wait_until("the log has lost its middle", is_cut).await;
     release(&ring, "a");
 
-    let status = ended(&client, &id, WAIT_TIMEOUT).await.unwrap();
-    assert!(status["state"] == "succeeded" && status.to_string().contains("raise --storage"), "{status}");
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
+    let (stdout, stderr) = cli(&ring, &format!("task status {id}"));
+    assert!(format!("{stdout}{stderr}").contains("the logs did not fit"), "{stdout}{stderr}");
     let log = cli(&ring, &format!("task logs {id}")).0;
     assert!(log.starts_with(&whole[..500_000]) && log.ends_with(&whole[6_000_000..]) && log.len() < 3_000_000);
 }

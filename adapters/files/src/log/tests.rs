@@ -128,8 +128,8 @@ fn logs_are_whole_until_the_files_need_the_storage() {
         copy(copies.path(), limit, Part::ALL[0], written.len() as u64, line.as_bytes()).unwrap();
         written.extend(line.bytes());
     }
-    assert!(!writer.is_cut() && read_all(&stdout, random) == written);
-    assert!(read_all(&copies.path().join("stdout"), random) == written);
+    let is_whole = |path: &Path| read_kept(path, 0, 1 << 20).unwrap().1 == written;
+    assert!(!writer.is_cut() && is_whole(&stdout) && is_whole(&copies.path().join("stdout")));
     assert!(fs::read_dir(copies.path()).unwrap().count() < 200, "segments grow with the log");
 
     // The logs give up only what the files need, and the index still has whole marks.
