@@ -11,8 +11,6 @@ use serde::{Deserialize, Serialize};
 /// Checkpoints kept besides the latest at the origin, where users choose among them, and at another custodian.
 const EARLIER_AT_ORIGIN: usize = 2;
 const EARLIER_ELSEWHERE: usize = 1;
-/// For this many of the latest runs that have saved, the checkpoint that they began with is kept in addition.
-const STARTS_MAX: usize = 2;
 /// Shorter text is a checkpoint's number.
 const DIGEST_PREFIX_CHARS_MIN: usize = 8;
 
@@ -21,21 +19,32 @@ const DIGEST_PREFIX_CHARS_MIN: usize = 8;
 pub(crate) struct CheckpointHistory {
     /// Newest first. The store deletes their archives when it needs the space.
     pub earlier: Vec<Checkpoint>,
-    /// What the latest runs began with, newest first. A program that has ignored its checkpoint saves less work than that.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub starts: Vec<ContentDigest>,
     /// The run's last failure to store or copy a checkpoint, until one is saved.
     pub failure: Option<String>,
     /// The task that `retry` made of this one.
     pub retried_as: Option<TaskId>,
 }
 
-impl CheckpointHistory {
-    fn note_start(&mut self, start: Checkpoint) {
-        self.starts.retain(|digest| *digest != start.digest);
-        self.starts.insert(0, start.digest);
-        self.starts.truncate(STARTS_MAX);
+/// What the last two runs that have saved began with, newest first. These are kept in addition, because a program that
+/// has ignored its checkpoint saves less work than that has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RunStarts([Option<ContentDigest>; 2]);
 
+impl RunStarts {
+    fn add(&mut self, start: Checkpoint) {
+        let [newest, _] = self.0;
+        if newest != Some(start.digest) {
+            self.0 = [Some(start.digest), newest];
+        }
+    }
+
+    fn contains(&self, checkpoint: &Checkpoint) -> bool {
+        self.0.contains(&Some(checkpoint.digest))
+    }
+}
+
+impl CheckpointHistory {
+    fn add_start(&mut self, start: Checkpoint) {
         if self.earlier.iter().all(|one| one.digest != start.digest) {
             self.earlier.insert(0, start);
         }
@@ -48,15 +57,16 @@ impl CheckpointHistory {
         replaced: Checkpoint,
         latest: Checkpoint,
         earlier_max: usize,
+        starts: RunStarts,
         rejected_at: Option<Timestamp>,
     ) -> Vec<Checkpoint> {
-        let Self { earlier, starts, .. } = self;
+        let earlier = &mut self.earlier;
         earlier.retain(|one| one.digest != latest.digest && one.digest != replaced.digest);
 
         // Equal times mean that only logs differ, which must not push an earlier state out.
         let has_twin = earlier.iter().chain([&latest]).any(|one| one.at == replaced.at);
         let mut deleted = Vec::new();
-        if has_twin && !starts.contains(&replaced.digest) {
+        if has_twin && !starts.contains(&replaced) {
             deleted.push(replaced);
         } else {
             earlier.insert(0, replaced);
@@ -66,7 +76,7 @@ impl CheckpointHistory {
         }
 
         // The checkpoint that the task went back from stays, since the failure may have had another cause.
-        let stays = |one: &Checkpoint| starts.contains(&one.digest) || Some(one.at) == rejected_at;
+        let stays = |one: &Checkpoint| starts.contains(one) || Some(one.at) == rejected_at;
         let beyond = earlier.split_off(earlier_max.min(earlier.len()));
         let (staying, oldest): (Vec<_>, Vec<_>) = beyond.into_iter().partition(stays);
         earlier.extend(staying);
@@ -102,7 +112,8 @@ impl TaskCheckpoints {
 
     /// Keeps the checkpoint that a run began with from being replaced by its saves. The caller holds the lock of the records.
     pub(super) async fn note_start(&self, task: TaskId, start: Checkpoint) -> Result<(), String> {
-        self.change_history(task, |history| history.note_start(start)).await
+        self.change_copies(task, |state| state.starts.add(start)).await.map_err(|error| error.to_string())?;
+        self.change_history(task, |history| history.add_start(start)).await
     }
 
     /// Adds `replaced` to the earlier checkpoints, and deletes the oldest. The caller holds the lock of the records.
@@ -110,9 +121,10 @@ impl TaskCheckpoints {
         let is_origin = !self.peers.negotiation.read_model().is_kept(task);
         let earlier_max = if is_origin { EARLIER_AT_ORIGIN } else { EARLIER_ELSEWHERE };
         let rejected_at = self.chosen_fallback(task)?.map(|fallback| fallback.at);
-        let add = |history: &mut CheckpointHistory| history.retire(replaced, latest, earlier_max, rejected_at);
+        let starts = self.records().copy_state(task).map_err(|error| error.to_string())?.starts;
+        let add = |history: &mut CheckpointHistory| history.retire(replaced, latest, earlier_max, starts, rejected_at);
         let oldest = self.change_history(task, add).await?;
-        let CheckpointHistory { earlier, starts, .. } = self.history(task)?;
+        let earlier = self.history(task)?.earlier;
 
         let store = self.fetcher.store().clone();
         blocking(move || {
@@ -122,7 +134,7 @@ impl TaskCheckpoints {
                 let archive = archive.filter(|archive| ![checkpoint.digest, latest.digest].contains(archive));
                 archive.into_iter().chain([checkpoint.digest])
             };
-            for start in earlier.iter().filter(|one| starts.contains(&one.digest)) {
+            for start in earlier.iter().filter(|one| starts.contains(one)) {
                 names(start).try_for_each(|digest| store.mark_last_resort(PinOwner::Task(task), &digest))?;
             }
             names(&replaced).try_for_each(|digest| store.mark_expendable(PinOwner::Task(task), &digest))?;
@@ -178,12 +190,13 @@ mod tests {
     }
 
     /// A run begins with the first of `saves`, and writes the others. Returns the numbers of the earlier checkpoints.
-    fn run(history: &mut CheckpointHistory, saves: &[(u8, u64)]) -> Vec<u64> {
+    fn run(history: &mut CheckpointHistory, starts: &mut RunStarts, saves: &[(u8, u64)]) -> Vec<u64> {
         let saves: Vec<_> = saves.iter().map(|(number, at)| save(*number, *at)).collect();
-        history.note_start(saves[0]);
+        starts.add(saves[0]);
+        history.add_start(saves[0]);
 
         for pair in saves.windows(2) {
-            let deleted = history.retire(pair[0], pair[1], EARLIER_AT_ORIGIN, None);
+            let deleted = history.retire(pair[0], pair[1], EARLIER_AT_ORIGIN, *starts, None);
             assert!(!deleted.contains(&saves[0]));
         }
         history.earlier.iter().map(|one| one.sequence).collect()
@@ -192,14 +205,15 @@ mod tests {
     #[test]
     fn the_starts_of_the_last_two_runs_outlast_their_saves() {
         let mut history = CheckpointHistory::default();
-        assert_eq!(run(&mut history, &[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5)]), [4, 3, 1]);
-        assert_eq!(run(&mut history, &[(5, 5), (6, 6), (7, 7), (8, 8)]), [7, 6, 5, 1]);
-        assert_eq!(run(&mut history, &[(8, 8), (9, 9)]), [8, 7, 5]);
+        let mut starts = RunStarts::default();
+        assert_eq!(run(&mut history, &mut starts, &[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5)]), [4, 3, 1]);
+        assert_eq!(run(&mut history, &mut starts, &[(5, 5), (6, 6), (7, 7), (8, 8)]), [7, 6, 5, 1]);
+        assert_eq!(run(&mut history, &mut starts, &[(8, 8), (9, 9)]), [8, 7, 5]);
     }
 
     #[test]
     fn saves_of_logs_alone_push_nothing_out() {
         let mut history = CheckpointHistory { earlier: vec![save(2, 2), save(1, 1)], ..CheckpointHistory::default() };
-        assert_eq!(run(&mut history, &[(3, 3), (4, 3), (5, 3), (6, 6)]), [3, 2]);
+        assert_eq!(run(&mut history, &mut RunStarts::default(), &[(3, 3), (4, 3), (5, 3), (6, 6)]), [3, 2]);
     }
 }

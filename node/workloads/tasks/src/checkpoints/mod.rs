@@ -22,7 +22,7 @@ mod save;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use history::CheckpointHistory;
+pub(crate) use history::{CheckpointHistory, RunStarts};
 pub(crate) use protocol::{CheckpointRecord, CopyStatus, position};
 pub(crate) use resume::{DIGEST_VARIABLE as RESUMED_DIGEST_VARIABLE, ResumeSource};
 

@@ -1,6 +1,7 @@
 //! What this node stores about the copies of tasks' files.
 
 use super::{TaskRecords, TaskRecordsError};
+use crate::checkpoints::RunStarts;
 use crate::negotiation::copies::{has_report, outputs_of};
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::Attempt;
@@ -41,6 +42,8 @@ pub(crate) struct CopyState {
     /// The one that this run restored in its place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored: Option<Checkpoint>,
+    /// The checkpoints that the latest runs began with.
+    pub starts: RunStarts,
     /// The bytes of checkpoints and of second copies of results that this region has received.
     pub received_bytes: u64,
     /// At the origin: a run, and how many of those bytes it may charge as egress.
@@ -54,6 +57,8 @@ pub(crate) struct CopyState {
     pub warned_of_ms: Option<u64>,
     /// At the origin of a closed task: whether no provider has files any more that its runs left behind.
     pub has_collected_left_behind: bool,
+    /// Only in rows of release 0.5.0: the time of expiry that the owner was warned of, in Unix ms.
+    pub warned_of_ms: Option<u64>,
 }
 
 /// The checkpoints that a provider stores for one run. Often all three are the same.
