@@ -4,13 +4,15 @@ use super::backup::{back_up, lose, restore, start};
 use crate::money::tariffs::{cli, prints};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, files_below, output, shell_task, submit};
 use serde_json::{Value, json};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 const DATASET_BYTES: u64 = 12 << 20;
 
 fn put_dataset(ring: &Ring, name: &str, options: &str) -> Vec<u8> {
     let folder = ring.folder().join(name);
-    let content: Vec<u8> = (0..DATASET_BYTES / 32).flat_map(|_| rand::random::<[u8; 32]>()).collect();
+    let mut content = vec![0; DATASET_BYTES as usize];
+    std::fs::File::open("/dev/urandom").unwrap().read_exact(&mut content).unwrap();
     std::fs::create_dir(&folder).unwrap();
     std::fs::write(folder.join("words"), &content).unwrap();
 
@@ -89,6 +91,26 @@ async fn scheduled_backups_share_a_dataset_a_result_and_a_volume_and_bring_them_
 
     let task = run_with_volume(&ring, "read", "echo again >> v/text && xargs < v/link > out").await;
     assert_eq!(output(&ring.client(0).unwrap(), &task, "out").await.unwrap(), b"noted again\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_checkpoint_is_taken_only_once_its_task_has_stopped_running() {
+    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+    let backup_bytes = || back_up(&ring, 0, &[]).metadata().unwrap().len();
+
+    let script = format!("head -c {DATASET_BYTES} /dev/urandom > s; mkdir ck; mv s ck; exec sleep 600");
+    let mut document = shell_task("train", &script, &[]);
+    document["checkpoint"] = json!("ck");
+    document["max_runtime"] = json!("600s");
+    document["resources"]["storage"] = json!("64 MiB");
+    let task = submit(&ring.client(0).unwrap(), &document, "train").await.unwrap();
+
+    ring.wait_for_output(0, "task events train", "saved checkpoint").await;
+    assert!(backup_bytes() < DATASET_BYTES);
+
+    prints(&ring, 0, "task cancel train --yes", 0, "");
+    ended(&ring.client(0).unwrap(), task["id"].as_str().unwrap(), WAIT_TIMEOUT).await.unwrap();
+    ring.wait_for_value("the checkpoint in a backup", async || backup_bytes(), |bytes| *bytes > DATASET_BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

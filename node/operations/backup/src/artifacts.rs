@@ -46,8 +46,12 @@ fn name_of(chunk: &StoredChunk, is_on_disk: bool) -> PathBuf {
     folder.join(chunk.name())
 }
 
+fn key_of(chunk: &StoredChunk) -> ContentDigest {
+    ContentDigest::of(chunk.name().as_bytes())
+}
+
 fn item_of<'a>(chunk: &StoredChunk, name: &'a Path) -> Item<'a> {
-    Item { name, key: ContentDigest::of(chunk.name().as_bytes()), size: chunk.object_bytes }
+    Item { name, key: key_of(chunk), size: chunk.object_bytes }
 }
 
 impl Artifacts {
@@ -102,8 +106,18 @@ impl Artifacts {
         };
         let chunks = self.files.chunks_of(digest, &name, &file).map_err(BackupError::Unreadable)?;
 
-        let mut has_lost_chunks = false;
         let new = Vec::from_iter(chunks.iter().copied().filter(|chunk| !self.handled.contains_key(chunk)));
+
+        // A part of it would be useless, and take the room of smaller artifacts and of volumes.
+        let is_copied =
+            |chunk: &&StoredChunk| !matches!(self.elsewhere, Elsewhere::LeftInEngine) || self.files.is_on_disk(chunk);
+        let copied = new.iter().filter(is_copied).map(|chunk| (key_of(chunk), chunk.object_bytes));
+        if output.shared.map(|shared| shared.has_room_for(copied)).transpose()? == Some(false) {
+            output.note_no_room();
+            return Ok(false);
+        }
+
+        let mut has_lost_chunks = false;
         for batch in new.chunks(CHUNKS_AT_ONCE) {
             has_lost_chunks |= self.write_chunks(batch, output)?;
         }

@@ -51,9 +51,13 @@ impl Output<'_> {
         if is_stored {
             self.writer.add_reference(item.name, &item.key, item.size)?;
         } else {
-            self.note_gap("`backup.dir` has no room for all of users' files".to_owned());
+            self.note_no_room();
         }
         Ok(is_stored)
+    }
+
+    pub fn note_no_room(&mut self) {
+        self.note_gap("`backup.dir` has no room for all of users' files".to_owned());
     }
 
     pub fn note_gap(&mut self, gap: String) {

@@ -53,7 +53,13 @@ impl Selector {
         let copied_datasets = node_datasets::pins_of_copied_versions(&self.records, self.mesh.me(), &is_connected);
         let checkpoints = TaskRecords::new(self.records.clone()).running_checkpoints();
 
-        let can_spare = |pin, digest| copied_datasets.contains(&pin) || checkpoints.contains(&(pin, digest));
+        let is_checkpoint = |task: TaskId, digest: ContentDigest| {
+            checkpoints
+                .get(&task)
+                .is_some_and(|saved| saved.contains(&digest) || self.store.is_checkpoint_page(&digest))
+        };
+
+        let can_spare = |pin, digest| copied_datasets.contains(&pin) || is_checkpoint(pin, digest);
         let artifacts = ProjectArtifacts::new(self.store.clone(), self.records.clone());
         let (needed, left_out) = artifacts.divide_for_backup(&can_spare);
         (Selection { left_out, copied_datasets }, needed)

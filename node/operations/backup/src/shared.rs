@@ -91,12 +91,24 @@ impl SharedWriter {
         self.verified_one_in.set(size_bytes.div_ceil(VERIFIED_BYTES).clamp(1, VERIFIED_ONE_IN_MAX));
     }
 
+    fn has_size(&self, key: &ContentDigest, size: u64) -> bool {
+        self.files.path(key).metadata().is_ok_and(|file| file.len() == size + CHECKSUM_BYTES)
+    }
+
     /// Whether a backup can refer to the stored file.
     pub fn has(&self, key: &ContentDigest, size: u64) -> bool {
-        let path = self.files.path(key);
-        let has_size = path.metadata().is_ok_and(|file| file.len() == size + CHECKSUM_BYTES);
         let is_sampled = rand::random_range(0..self.verified_one_in.get()) == 0;
-        has_size && (!is_sampled || self.files.read(key, &mut io::sink(), &path).is_ok())
+        self.has_size(key, size) && (!is_sampled || self.files.read(key, &mut io::sink(), &self.files.0).is_ok())
+    }
+
+    fn has_room(&self, size: u64) -> Result<bool, BackupError> {
+        Ok(crate::target::free_bytes(&self.files.0)? >= self.free_bytes_min.get().saturating_add(size))
+    }
+
+    /// Whether there is room for those of the files, given by key and size, that are not stored yet.
+    pub fn has_room_for(&self, files: impl Iterator<Item = (ContentDigest, u64)>) -> Result<bool, BackupError> {
+        let size: u64 = files.filter(|(key, size)| !self.has_size(key, *size)).map(|(_, size)| size).sum();
+        Ok(size == 0 || self.has_room(size)?)
     }
 
     /// Stores a file and reads it back. Returns false if there is no room for it.
@@ -107,7 +119,7 @@ impl SharedWriter {
         content: &mut impl Read,
         source: &Path,
     ) -> Result<bool, BackupError> {
-        if crate::target::free_bytes(&self.files.0)? < self.free_bytes_min.get().saturating_add(size) {
+        if !self.has_room(size)? {
             return Ok(false);
         }
 

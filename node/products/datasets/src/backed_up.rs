@@ -1,5 +1,6 @@
 //! Lists the datasets in a node's records without starting the service, for backups and their drill.
 
+use crate::protocol::ticket;
 use crate::rows::{COPIES, DROPS, StoredCopy, VERSIONS};
 use crate::transfer::manifest_of;
 use consensus_store::Records;
@@ -63,8 +64,13 @@ pub fn pins_of_copied_versions(
     let mut pins = BTreeSet::new();
     for (_, version) in VERSIONS.rows(records).flatten() {
         let is_staying = |member: MemberId| matches!(DROPS.contains(records, &(member, version.id)), Ok(false));
-        if version.stored_in.iter().any(|member| *member != me && is_connected(*member) && is_staying(*member)) {
-            pins.extend(COPIES.get(records, &(me, version.id)).ok().flatten().map(|copy| copy.pin));
+        if !version.stored_in.iter().any(|member| *member != me && is_connected(*member) && is_staying(*member)) {
+            continue;
+        }
+
+        if let Ok(Some(copy)) = COPIES.get(records, &(me, version.id)) {
+            pins.insert(copy.pin);
+            pins.extend(copy.readers.iter().map(|reader| ticket(me, version.id, *reader)));
         }
     }
     pins

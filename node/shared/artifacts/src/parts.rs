@@ -86,6 +86,13 @@ impl ArtifactStore {
         Some(Duration::from_millis(node_api::time::now_ms().saturating_sub(written_ms)))
     }
 
+    /// Whether an artifact is a page of a checkpoint that a rank has delivered. Blocking.
+    pub fn is_checkpoint_page(&self, digest: &ContentDigest) -> bool {
+        let view = self.is_named_by_manifest(digest).then(|| self.view(digest).ok().flatten()).flatten();
+        let label = view.and_then(|view| Label::of(view.layout.manifest.as_ref()?));
+        label.is_some_and(|label| matches!(label.part.name, PartName::Checkpoint(_)))
+    }
+
     /// Makes the ranks delete these step folders, when they next deliver a checkpoint. Blocking.
     pub fn note_deleted_steps(&self, key: RunKey, steps: Vec<PathBuf>) {
         lock(&self.parts_of(key)).deleted_steps = steps;

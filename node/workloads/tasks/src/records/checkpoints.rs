@@ -8,7 +8,7 @@ use consensus_core::negotiation::{Attempt, ChargedRun, CheckpointMark, LeasePhas
 use consensus_store::{RecordBatch, StoreError};
 use cpi::ids::{ContentDigest, TaskId};
 use node_storage::{Table, tables};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const CHECKPOINTS: Table<TaskId, CheckpointRecord> = Table::bincode::<3>(tables::TASK_CHECKPOINTS);
 pub(super) const HISTORY: Table<TaskId, CheckpointHistory> = Table::bincode::<3>(tables::TASK_CHECKPOINT_HISTORY);
@@ -21,14 +21,14 @@ impl TaskRecords {
 
     /// The checkpoints that this node keeps for running tasks, as their custodian or provider. Leaves out the rows that
     /// cannot be read. Blocking.
-    pub fn running_checkpoints(&self) -> BTreeSet<(TaskId, ContentDigest)> {
+    pub fn running_checkpoints(&self) -> BTreeMap<TaskId, BTreeSet<ContentDigest>> {
         let is_running = |task: &TaskId| matches!(self.custody(*task), Ok(Some(it)) if it.state == TaskState::Running);
         let mut tasks: BTreeSet<TaskId> = OPEN.rows(&self.records).keys().flatten().filter(is_running).collect();
 
         let leases = LEASES.rows(&self.records).values().flatten();
         tasks.extend(leases.filter(|lease| lease.phase == LeasePhase::Started).map(|lease| lease.attempt.task));
 
-        let mut checkpoints = BTreeSet::new();
+        let mut checkpoints = BTreeMap::new();
         for task in tasks {
             let mut digests = BTreeSet::new();
             for (_, saves) in RUN_SAVES.rows(&self.records).within(&task).flatten() {
@@ -42,7 +42,7 @@ impl TaskRecords {
                 Some(stored) if record.is_shared => digests.retain(|digest| *digest != stored.digest),
                 stored => digests.extend(stored.map(|stored| stored.digest)),
             }
-            checkpoints.extend(digests.into_iter().map(|digest| (task, digest)));
+            checkpoints.insert(task, digests);
         }
         checkpoints
     }
