@@ -6547,6 +6547,8 @@ export interface components {
 		};
 		Page_StoredTaskView: {
 			items: {
+				expires_at?: string | null;
+				unfetched?: ("outputs" | "checkpoint" | "left_behind")[];
 				id: string;
 				name: string;
 				project: string;

@@ -95,7 +95,7 @@ async fn fetched_results_make_room_and_then_only_the_largest_project_is_refused(
     cli(&ring, 0, 0, "result keep kept");
     let unfetched = finish(&client, &job("unfetched", 620_000)).await;
     assert_eq!(get(&client, "fetched/artifacts").await["items"][0]["expired"], true);
-    assert_eq!(get(&client, "kept/artifacts").await["items"][0]["expired"], false);
+    cli(&ring, 0, 0, &format!("task artifacts kept --output {}", got.join("again").display()));
 
     ring.wait_for_output(0, "alert list", "storage_short").await;
     let refusal = submit(&client, &job("more", 1), "more").await.unwrap_err().to_string();

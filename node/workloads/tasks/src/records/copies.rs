@@ -57,8 +57,6 @@ pub(crate) struct CopyState {
     pub warned_of_ms: Option<u64>,
     /// At the origin of a closed task: whether no provider has files any more that its runs left behind.
     pub has_collected_left_behind: bool,
-    /// Only in rows of release 0.5.0: the time of expiry that the owner was warned of, in Unix ms.
-    pub warned_of_ms: Option<u64>,
 }
 
 /// The checkpoints that a provider stores for one run. Often all three are the same.

@@ -33,7 +33,9 @@ impl TaskService {
         let (history, mut kept) = (checkpoints.history(id).map_err(internal)?, checkpoints.kept(id).map_err(internal)?);
         let record = self.read_model().records().checkpoints(id).map_err(TaskError::from)?;
         let (latest, lost) = self.newest_checkpoint(id);
-        let is_elsewhere = position(latest) > position(record.stored) && self.check_retention(id).is_ok();
+        let has_expired =
+            self.check_retention(id).is_err() || latest.is_some_and(|it| self.parts.store.is_discarded(id, &it.digest));
+        let is_elsewhere = position(latest) > position(record.stored) && !has_expired;
         kept.splice(..0, latest.filter(|_| is_elsewhere));
         // While its command runs, a backend reports nothing but trouble with checkpoints. Uploads follow the command.
         let is_running = self.find(id).is_ok_and(|task| task.summary.state == TaskState::Running);
@@ -45,7 +47,7 @@ impl TaskService {
         list.resumed_from = ResumeSource::of(&spec).map(|source| source.task.to_string());
         list.retried_as = history.retried_as.map(|retry| retry.to_string());
 
-        if self.check_retention(id).is_ok() && self.check_not_deleted(id).is_ok() {
+        if !has_expired && self.check_not_deleted(id).is_ok() {
             // What a lost run had not reported as saved is not restored.
             let state = self.read_model().records().copy_state(id).map_err(TaskError::from)?;
             let bound = self.find(id)?.custody.binding.as_ref().map(|binding| binding.fence);

@@ -334,6 +334,8 @@ pub fn sweep(
 
             // Expiry follows the end and the download, so a long-running task may stay while a later one is removed.
             let since_ms = task.summary.ended.and_then(|at| results.since_ms(at.0, fetch)).unwrap_or(u64::MAX);
+            let expired_ms = read_model.records().expired_at_ms(id)?.filter(|_| is_own);
+            let since_ms = since_ms.max(expired_ms.map_or(0, |ms| ms.saturating_sub(results_ms)));
             let is_unexpired = since_ms > results_before.max(tasks_before);
             let is_asked = !is_own && !is_unexpired && results.needs_verdict(&task)?;
             // A flood of small tasks must not take a long job's results.

@@ -7,7 +7,7 @@ import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
-import { bytes } from '@/ui/format';
+import { bytes, dateTime } from '@/ui/format';
 import { Page, Panel, Stat } from '@/ui/Page';
 import { Notice } from '@/ui/states';
 import { hasEnded, stateLabel, taskPath } from '../task';
@@ -24,6 +24,8 @@ const t = texts({
   free: ['Free', '可用'],
   largest: ['Largest tasks', '占用最多的任务'],
   size: ['Size', '大小'],
+  expires: ['Expires', '过期时间'],
+  afterDownload: ['Not before the download', '下载之前不会过期'],
   none: ['No task has stored files', '没有任务保存了文件'],
 });
 
@@ -49,6 +51,12 @@ export default function Storage(): ReactNode {
             { title: common.project, secondary: true, cell: (task) => task.project },
             { title: common.state, secondary: true, cell: (task) => stateLabel(task.state) },
             { title: t.size, align: 'right', cell: (task) => bytes(task.stored_bytes) },
+            {
+              title: t.expires,
+              secondary: true,
+              cell: ({ expires_at, unfetched }) =>
+                unfetched?.length ? t.afterDownload : expires_at && dateTime(expires_at),
+            },
             {
               title: common.actions,
               align: 'right',

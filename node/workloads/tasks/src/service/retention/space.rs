@@ -135,7 +135,7 @@ impl TaskService {
 
         let region = self.parts.members.region(self.parts.mesh.me());
         let cause = match left {
-            Some(left) => format!("{region} has only {left} left for results"),
+            Some(left) => format!("{region} has only {} left for results", rounded(left.0)),
             None => format!("results wait for space in {region}"),
         };
         let largest = usage.bytes.iter().max_by_key(|(_, bytes)| **bytes).filter(|(_, bytes)| {
@@ -161,7 +161,7 @@ impl TaskService {
 
     fn largest_of_project(&self, project: &str) -> Vec<String> {
         let tasks = self.largest(&Rights::all(), Some(project), NAMED_MAX);
-        tasks.iter().map(|task| format!("{} ({}, {})", task.name, task.short_id, ByteSize(task.stored_bytes))).collect()
+        tasks.iter().map(|task| format!("{} ({}, {})", task.name, task.short_id, rounded(task.stored_bytes))).collect()
     }
 
     /// Reads all pins. Blocking.
@@ -197,7 +197,13 @@ impl TaskService {
     }
 }
 
+/// Rounds down to a unit in which the size has at least two digits.
+fn rounded(bytes: u64) -> ByteSize {
+    let unit = 1 << ((bytes / 10).max(1).ilog2() / 10 * 10);
+    ByteSize(bytes / unit * unit)
+}
+
 fn largest_of(tasks: Option<&BTreeMap<TaskId, u64>>) -> Vec<String> {
     let by_size: BTreeSet<(u64, TaskId)> = tasks.into_iter().flatten().map(|(id, bytes)| (*bytes, *id)).collect();
-    by_size.iter().rev().take(NAMED_MAX).map(|(bytes, id)| format!("{id} ({})", ByteSize(*bytes))).collect()
+    by_size.iter().rev().take(NAMED_MAX).map(|(bytes, id)| format!("{id} ({})", rounded(*bytes))).collect()
 }
