@@ -70,7 +70,14 @@ fn opens_whole_with_its_metrics(release: &Release) -> ReleasedRing {
     let mut expected = release.expected();
 
     check_accounts(&ring, &mut expected["stored"]);
-    assert_eq!(differences(&expected["stored"], &ring.read_all(), ""), [""; 0]);
+
+    // The volumes get automatic snapshots meanwhile, which sort among the released datasets.
+    let mut found = ring.read_all();
+    if let Some(released) = expected["stored"]["files"]["data list"].as_array() {
+        found["files"]["data list"].as_array_mut().unwrap().sort_by_key(|name| !released.contains(name));
+    }
+    assert_eq!(differences(&expected["stored"], &found, ""), [""; 0]);
+
     let log = std::fs::read_to_string(ring.path().join("beijing.log")).unwrap();
     assert!(log.starts_with(&release.recorded_at().to_string()[..13]), "the nodes' clocks were not shifted: {log}");
     // A metric with labels appears with its first value.

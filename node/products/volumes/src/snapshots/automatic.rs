@@ -96,8 +96,8 @@ impl Automatic {
     }
 }
 
-/// A volume that is lost or unreachable has alerts of its own.
-fn is_readable(owned: &Owned) -> bool {
+/// Whether a volume was neither lost nor unreachable when its region last responded.
+pub(super) fn is_readable(owned: &Owned) -> bool {
     owned.status.state == VolumeState::Ready && owned.status.problem.is_none()
 }
 

@@ -4,7 +4,6 @@ use super::quote::not_covered;
 use super::{Key, Row, Snapshots, VOLUME_SNAPSHOTS, dataset_of};
 use crate::{Volumes, failed};
 use consensus_base::time::Timestamp;
-use cpi::ids::TaskId;
 use node_alerts::NewAlert;
 use node_api::access::Owner;
 use node_api::datasets::{DatasetView, OneCopyCause};
@@ -13,7 +12,6 @@ use node_api::time::rfc3339;
 use node_api::volume_snapshots::{VolumeActivity, VolumeCopies, VolumeMove, VolumeProtection};
 use node_api::volumes::{VolumeState, VolumeView};
 use node_tasks::places::volume_use;
-use std::collections::BTreeSet;
 
 /// How the last move of a volume stands.
 #[derive(Debug, PartialEq, Eq)]
@@ -103,22 +101,6 @@ impl Snapshots {
         let key = (view.project.clone(), view.name.clone());
         view.protection = self.row(&key).and_then(|row| self.protection(&key, &row)).ok();
         view
-    }
-
-    /// The ids of the ready volumes that this region keeps and whose present files are in no other region, as far as it
-    /// knows. That includes all those of other regions, because only a volume's owner knows its snapshots.
-    pub fn volumes_without_second_copy(&self) -> Result<BTreeSet<TaskId>, ApiError> {
-        let hosted = self.volumes.hosting.all()?.into_iter();
-        let mut ids: BTreeSet<TaskId> =
-            hosted.filter(|(_, hosted)| hosted.status.state == VolumeState::Ready).map(|(id, _)| id).collect();
-
-        for (key, owned) in self.volumes.all()? {
-            let protection = self.row(&key).and_then(|row| self.protection(&key, &row));
-            if protection.is_ok_and(|it| it.current && it.copies == VolumeCopies::OtherRegion) {
-                ids.remove(&owned.id);
-            }
-        }
-        Ok(ids)
     }
 
     /// Begins to fill a new volume in the same pool from the newest snapshot, if the volume is still lost. Returns a

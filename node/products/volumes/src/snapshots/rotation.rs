@@ -1,9 +1,9 @@
 //! Deletes automatic snapshots: the oldest of a volume, and all those of a deleted one.
 //!
-//! If its owner deletes a volume that works, they go with it. If the volume was lost, or another removal has ended it,
-//! they may have the only copy of its files, and stay for 30 days.
+//! If its owner deletes a volume that works, they go with it. If the volume was lost or unreachable, or another removal
+//! has ended it, they may have the only copy of its files, and stay for 30 days.
 
-use super::automatic::{Automatic, KEPT};
+use super::automatic::{Automatic, KEPT, is_readable};
 use super::{Key, Row, Snapshots, VOLUME_SNAPSHOTS, dataset_of};
 use crate::failed;
 use cpi::ids::TaskId;
@@ -11,7 +11,6 @@ use node_alerts::NewAlert;
 use node_api::datasets::DatasetView;
 use node_api::problem::ApiError;
 use node_api::time::now_ms;
-use node_api::volumes::VolumeState;
 use node_storage::gate::{self, Action};
 use serde::{Deserialize, Serialize};
 
@@ -139,7 +138,7 @@ impl Snapshots {
     pub async fn delete_volume(&self, project: &str, name: &str) -> Result<(), ApiError> {
         let key = (project.to_owned(), name.to_owned());
         let _turn = self.turn(&key).await;
-        let is_ready = self.volumes.find(project, name)?.is_some_and(|it| it.status.state == VolumeState::Ready);
+        let is_ready = self.volumes.find(project, name)?.is_some_and(|owned| is_readable(&owned));
         let row = self.row(&key);
 
         self.volumes.delete(project, name).await?;

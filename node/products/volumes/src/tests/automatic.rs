@@ -1,6 +1,6 @@
 //! Automatic snapshots over days, with real volumes and simulated tasks.
 
-use super::snapshots::{Tasks, homewards, key, regions, service, settle};
+use super::snapshots::{Tasks, homewards, key, regions, service, settle, turn_off};
 use super::{NAME, Region};
 use crate::snapshots::{MoveProgress, Snapshots};
 use consensus_core::admission::TaskKind;
@@ -156,8 +156,7 @@ async fn a_volume_without_a_quote_gets_only_free_snapshots_until_its_owner_confi
 #[tokio::test(start_paused = true)]
 async fn snapshots_that_are_turned_off_stay_off() {
     let it = Fixture::new().await;
-    let off = VolumeSnapshotSettings { every_s: Some(0), ..VolumeSnapshotSettings::default() };
-    it.snapshots.configure(&key(), "ada", off).await.unwrap();
+    turn_off(&it.snapshots).await;
 
     assert!(it.run(workspace(), 1).await.is_empty());
     assert!(it.after_a_day().await.is_empty());

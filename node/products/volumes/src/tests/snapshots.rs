@@ -175,12 +175,10 @@ pub(super) async fn settle(snapshots: &Snapshots) -> Vec<u32> {
     snapshots.view(&key()).unwrap().snapshots.iter().map(|snapshot| snapshot.version).collect()
 }
 
-/// Creates a volume whose owner has turned its snapshots off, and returns its id.
-async fn create_without_snapshots(home: &Region) -> String {
-    let id = home.create().await.id;
+/// Leaves only the snapshots that the test asks for.
+pub(super) async fn turn_off(snapshots: &Snapshots) {
     let off = VolumeSnapshotSettings { every_s: Some(0), ..VolumeSnapshotSettings::default() };
-    service(home, &Arc::default()).configure(&key(), "ada", off).await.unwrap();
-    id
+    snapshots.configure(&key(), "ada", off).await.unwrap();
 }
 
 pub(super) fn homewards(snapshot: Option<u32>) -> VolumeMove {
@@ -222,9 +220,10 @@ async fn a_schedule_rotates_only_its_own_snapshots_and_only_after_a_success() {
 #[tokio::test(start_paused = true)]
 async fn a_move_keeps_tasks_out_and_survives_a_restart_after_every_step() {
     let (_network, mut home, host) = regions().await;
-    create_without_snapshots(&home).await;
+    home.create().await;
     let tasks = Arc::new(Tasks::default());
     let mut snapshots = service(&home, &tasks);
+    turn_off(&snapshots).await;
     snapshots.relocate(&key(), "ada", homewards(None)).await.unwrap();
 
     for _ in 0..8 {
@@ -248,9 +247,10 @@ async fn a_move_keeps_tasks_out_and_survives_a_restart_after_every_step() {
 #[tokio::test(start_paused = true)]
 async fn a_move_that_fails_or_meets_a_user_leaves_the_volume_as_it_was() {
     let (_network, home, _host) = regions().await;
-    let id = create_without_snapshots(&home).await;
+    let id = home.create().await.id;
     let tasks = Arc::new(Tasks::default());
     let snapshots = service(&home, &tasks);
+    turn_off(&snapshots).await;
 
     for failing in [Some("snapshot"), Some("restore"), None] {
         tasks.0.lock().unwrap().failing = failing;
@@ -271,8 +271,9 @@ async fn a_move_that_fails_or_meets_a_user_leaves_the_volume_as_it_was() {
 #[tokio::test(start_paused = true)]
 async fn a_lost_volume_returns_only_from_a_snapshot_that_its_owner_names() {
     let (network, home, _host) = regions().await;
-    create_without_snapshots(&home).await;
+    home.create().await;
     let snapshots = service(&home, &Arc::default());
+    turn_off(&snapshots).await;
     snapshots.take(&key(), "ada").await.unwrap();
     settle(&snapshots).await;
 
@@ -289,10 +290,11 @@ async fn a_lost_volume_returns_only_from_a_snapshot_that_its_owner_names() {
 #[tokio::test(start_paused = true)]
 async fn an_evacuation_accepts_no_higher_price_and_keeps_the_volume_if_it_fails() {
     let (_network, home, host) = regions().await;
-    let id = create_without_snapshots(&home).await;
+    let id = home.create().await.id;
     let tasks = Arc::new(Tasks::default());
     tasks.0.lock().unwrap().users.push(TRAINING);
     let snapshots = service(&home, &tasks);
+    turn_off(&snapshots).await;
     let pools = Destination::Pools(vec![node_testkit::POOL.to_owned()]);
     let owned = home.volumes.find(PROJECT, NAME).unwrap().unwrap();
 
@@ -314,10 +316,11 @@ async fn an_evacuation_accepts_no_higher_price_and_keeps_the_volume_if_it_fails(
 #[tokio::test(start_paused = true)]
 async fn the_tasks_that_an_evacuation_stops_are_retried_once_or_reported() {
     let (_network, home, _host) = regions().await;
-    create_without_snapshots(&home).await;
+    home.create().await;
     let tasks = Arc::new(Tasks::default());
     tasks.0.lock().unwrap().users.extend([TRAINING, REPLICA, UNFUNDED]);
     let snapshots = service(&home, &tasks);
+    turn_off(&snapshots).await;
     let pools = Destination::Pools(vec![node_testkit::POOL.to_owned()]);
     let owned = home.volumes.find(PROJECT, NAME).unwrap().unwrap();
 
