@@ -7,7 +7,7 @@ use super::tags::{self, Tags, UnconvertibleTag};
 use bytes::Bytes;
 use consensus_base::time::Timestamp;
 use consensus_core::admission::{
-    self, Evidence, Guest, Quote, Release, RunProfile, TaskKind, TaskNeeds, TaskOwner, TaskRestrictions,
+    self, Evidence, Guest, Quote, Release, RunKind, RunProfile, TaskKind, TaskNeeds, TaskOwner, TaskRestrictions,
 };
 use consensus_core::custody::{Binding, CancelMark, CustodyRecord, EndMark};
 use consensus_core::negotiation::recovery::TaskCopy;
@@ -45,6 +45,18 @@ struct Admission {
     quote: Option<Quote>,
 }
 
+#[derive(Deserialize)]
+struct Profile {
+    kind: RunKind,
+    needs: TaskNeeds,
+    guest: Option<Guest>,
+}
+
+fn run_profile(tags: &Tags) -> Result<Option<RunProfile>, UnconvertibleTag> {
+    let profile = tags.get(tags::RUN_PROFILE)?;
+    Ok(profile.map(|Profile { kind, needs, guest }| RunProfile { kind, needs, guest, job: None }))
+}
+
 impl Task {
     pub fn convert(self, tags: &Tags) -> Result<TaskRecord, UnconvertibleTag> {
         let admission = self.admission(tags)?;
@@ -75,7 +87,7 @@ impl Task {
             });
         }
 
-        let profile: Option<RunProfile> = tags.get(tags::RUN_PROFILE)?;
+        let profile = run_profile(tags)?;
         let evidence = Evidence {
             principal: &self.principal,
             idempotency_key: self.idempotency_key.as_deref(),
@@ -262,7 +274,7 @@ impl Lease {
             cause => cause,
         };
         let facts = LeaseFacts {
-            profile: tags.get(tags::RUN_PROFILE)?.unwrap_or_else(|| RunProfile::inferred(&self.document)),
+            profile: run_profile(tags)?.unwrap_or_else(|| RunProfile::inferred(&self.document)),
             charging: charging.map(|terms| terms.with_checkpoint_egress(charges_checkpoints)),
             spot: tags.get(tags::SPOT)?,
             spot_began: tags.get(tags::SPOT_BEGAN)?,
@@ -412,7 +424,7 @@ impl Copy {
         let tags = Tags(tags.collect());
 
         // A copy for a provider has no principal, and a profile in place of the admission record.
-        let profile = if self.record.principal.is_empty() { tags.get(tags::RUN_PROFILE)? } else { None };
+        let profile = if self.record.principal.is_empty() { run_profile(&tags)? } else { None };
         Ok(TaskCopy {
             record: self.record.convert(&tags)?,
             custody: self.custody.convert(&tags)?,
