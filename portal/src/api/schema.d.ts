@@ -235,6 +235,14 @@ export interface paths {
 		};
 		post: operations["artifacts_missing"];
 	};
+	"/v1/artifacts:received": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["artifacts_received"];
+	};
 	"/v1/audit": {
 		parameters: {
 			query?: never;
@@ -580,6 +588,15 @@ export interface paths {
 		put: operations["datasets_put"];
 		delete: operations["datasets_delete"];
 	};
+	"/v1/datasets/{dataset}/copies": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["datasets_quote_copies"];
+		put: operations["datasets_confirm_copies"];
+	};
 	"/v1/datasets/{dataset}/copies/{region}": {
 		parameters: {
 			query?: never;
@@ -596,23 +613,6 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["datasets_declassify"];
-	};
-	"/v1/datasets/{dataset}/copies": {
-		parameters: {
-			query?: never;
-			header?: never;
-			path?: never;
-		};
-		get: operations["datasets_quote_copies"];
-		put: operations["datasets_confirm_copies"];
-	};
-	"/v1/datasets/{dataset}/versions:estimate": {
-		parameters: {
-			query?: never;
-			header?: never;
-			path?: never;
-		};
-		post: operations["datasets_quote_upload"];
 	};
 	"/v1/datasets/{dataset}/estimate": {
 		parameters: {
@@ -637,6 +637,14 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["datasets_restrictions"];
+	};
+	"/v1/datasets/{dataset}/versions:estimate": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["datasets_quote_upload"];
 	};
 	"/v1/dependants": {
 		parameters: {
@@ -3282,16 +3290,23 @@ export interface components {
 			escrow_error?: string | null;
 			escrow_regions: string[];
 			every_s?: number | null;
+			is_missing?: boolean;
 			is_old: boolean;
 			is_outdated: boolean;
 			last?: components["schemas"]["BackupView"] | null;
+			local_volumes?: string[];
+			unsaved_bytes?: number;
+			unsaved_files?: number;
 		};
 		BackupView: {
 			artifacts: boolean;
 			created_at: string;
 			file?: string | null;
+			gaps?: string[];
 			is_on_data_disk: boolean;
 			size_bytes: number;
+			volumes?: string[];
+			warnings?: string[];
 		};
 		BalanceView: {
 			account: string;
@@ -3749,6 +3764,17 @@ export interface components {
 		ComputeAmount: string;
 		ComputeClass: "GC" | "IC" | "SC" | "EC" | "HC";
 		ContentDigest: string;
+		CopyConfirmation: {
+			up_to: components["schemas"]["CostEstimate"][];
+		};
+		CopyQuote: {
+			copies: number;
+			costs: components["schemas"]["CostEstimate"][];
+			expected: components["schemas"]["CostEstimate"][];
+			one_copy?: components["schemas"]["OneCopyView"] | null;
+			priced: boolean;
+			regions: string[];
+		};
 		Correction: {
 			amount_micro: number;
 			currency: string;
@@ -3908,27 +3934,11 @@ export interface components {
 			settings: components["schemas"]["DatasetCacheSettings"];
 			used_bytes: number;
 		};
-		CopyConfirmation: {
-			up_to: components["schemas"]["CostEstimate"][];
-		};
-		CopyQuote: {
-			copies: number;
-			costs: components["schemas"]["CostEstimate"][];
-			expected: components["schemas"]["CostEstimate"][];
-			one_copy?: null | components["schemas"]["OneCopyView"];
-			priced: boolean;
-			regions: string[];
-		};
-		OneCopyCause: "copying" | "no_region" | "unreachable" | "refused" | "budget" | "unconfirmed";
-		OneCopyView: {
-			cause: components["schemas"]["OneCopyCause"];
-			detail: string;
-		};
 		DatasetChargeView: {
-			size_bytes?: number;
 			currency: string;
 			price_hour_micro: number;
 			region: string;
+			size_bytes?: number;
 		};
 		DatasetCopyView: {
 			detail?: string | null;
@@ -3937,8 +3947,6 @@ export interface components {
 			region: string;
 		};
 		DatasetView: {
-			one_copy?: null | components["schemas"]["OneCopyView"];
-			up_to?: components["schemas"]["CostEstimate"][] | null;
 			cached_in: string[];
 			charges?: components["schemas"]["DatasetChargeView"][];
 			classifications: string[];
@@ -3952,6 +3960,7 @@ export interface components {
 			listed_digest?: string | null;
 			lost_in?: string[];
 			name: string;
+			one_copy?: components["schemas"]["OneCopyView"] | null;
 			pools: string[];
 			project: string;
 			reference: string;
@@ -3961,6 +3970,7 @@ export interface components {
 			state?: string;
 			stored_in: string[];
 			task?: string | null;
+			up_to?: components["schemas"]["CostEstimate"][] | null;
 			version: number;
 		};
 		DatedLedgerEntry: {
@@ -4619,6 +4629,10 @@ export interface components {
 			transport_key: string;
 			waiting_for?: string | null;
 		};
+		KilledProcessesView: {
+			commands: string[];
+			count: number;
+		};
 		LastingVolumeView: {
 			created_at: string;
 			created_by: string;
@@ -4662,10 +4676,6 @@ export interface components {
 			number: number;
 			source: string;
 			written_at: string;
-		};
-		KilledProcessesView: {
-			commands: string[];
-			count: number;
 		};
 		LeftBehindView: {
 			bytes_max: number;
@@ -4950,7 +4960,6 @@ export interface components {
 			servers: number;
 		};
 		NewDataset: {
-			up_to?: components["schemas"]["CostEstimate"][] | null;
 			classifications?: string[] | null;
 			copies?: number | null;
 			digest?: string | null;
@@ -4960,6 +4969,7 @@ export interface components {
 			residency?: string[] | null;
 			site_folder?: string | null;
 			size_bytes?: number | null;
+			up_to?: components["schemas"]["CostEstimate"][] | null;
 		};
 		NewGrant: {
 			group?: string | null;
@@ -5123,6 +5133,11 @@ export interface components {
 			variant: number;
 		};
 		OnPartition: "stop" | "finish" | "must_stop";
+		OneCopyCause: "copying" | "no_region" | "unreachable" | "refused" | "budget" | "unconfirmed";
+		OneCopyView: {
+			cause: components["schemas"]["OneCopyCause"];
+			detail: string;
+		};
 		OpenApp: {
 			app: components["schemas"]["RunApp"];
 			folder?: string | null;
@@ -5640,6 +5655,7 @@ export interface components {
 				listed_digest?: string | null;
 				lost_in?: string[];
 				name: string;
+				one_copy?: components["schemas"]["OneCopyView"] | null;
 				pools: string[];
 				project: string;
 				reference: string;
@@ -5649,6 +5665,7 @@ export interface components {
 				state?: string;
 				stored_in: string[];
 				task?: string | null;
+				up_to?: components["schemas"]["CostEstimate"][] | null;
 				version: number;
 			}[];
 			next_page_token?: string | null;
@@ -6548,13 +6565,13 @@ export interface components {
 		Page_StoredTaskView: {
 			items: {
 				expires_at?: string | null;
-				unfetched?: ("outputs" | "checkpoint" | "left_behind")[];
 				id: string;
 				name: string;
 				project: string;
 				short_id: string;
 				state: string;
 				stored_bytes: number;
+				unfetched?: components["schemas"]["ResultKind"][];
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -7798,6 +7815,12 @@ export interface components {
 			statements: number;
 		};
 		RestoreState: "waiting" | "fetched" | "billing" | "recovered" | "unsupported" | "failed";
+		ResultKind: "outputs" | "checkpoint" | "left_behind";
+		ResultPartView: {
+			expires_at?: string | null;
+			fetched: boolean;
+			kind: components["schemas"]["ResultKind"];
+		};
 		ResultsView: {
 			checkpoint_in: string[];
 			copied_bytes: number;
@@ -7805,6 +7828,7 @@ export interface components {
 			expires_at?: string | null;
 			fetched: boolean;
 			outputs_in: string[];
+			parts?: components["schemas"]["ResultPartView"][];
 			task: string;
 		};
 		RetireRequest: {
@@ -8331,12 +8355,14 @@ export interface components {
 			verified_at?: string | null;
 		};
 		StoredTaskView: {
+			expires_at?: string | null;
 			id: string;
 			name: string;
 			project: string;
 			short_id: string;
 			state: string;
 			stored_bytes: number;
+			unfetched?: components["schemas"]["ResultKind"][];
 		};
 		StoredView: {
 			digest: string;
@@ -8479,9 +8505,9 @@ export interface components {
 				[key: string]: string;
 			};
 			results_expire_at?: string | null;
-			unfetched?: ("outputs" | "checkpoint" | "left_behind")[];
 			run_ms: number;
 			service?: string | null;
+			unfetched?: components["schemas"]["ResultKind"][];
 		};
 		TaskSpec: {
 			after?: string[];
@@ -8776,11 +8802,21 @@ export interface components {
 			version: string;
 		};
 		VolumeActivity: "idle" | "snapshot" | "move";
+		VolumeCopies: "empty" | "one_copy" | "other_machine" | "other_region";
 		VolumeMove: {
 			host?: string | null;
 			pool?: string | null;
 			region?: string | null;
 			snapshot?: number | null;
+		};
+		VolumeProtection: {
+			automatic: boolean;
+			copies: components["schemas"]["VolumeCopies"];
+			costs: components["schemas"]["CostEstimate"][];
+			current: boolean;
+			problem?: string | null;
+			quoted: boolean;
+			snapshot_at?: string | null;
 		};
 		VolumeQuotaChange: {
 			limit_bytes?: number | null;
@@ -8799,16 +8835,6 @@ export interface components {
 		VolumeSize: {
 			size_bytes: number;
 		};
-		VolumeCopies: "empty" | "one_copy" | "other_machine" | "other_region";
-		VolumeProtection: {
-			automatic: boolean;
-			copies: components["schemas"]["VolumeCopies"];
-			costs: components["schemas"]["CostEstimate"][];
-			current: boolean;
-			problem?: string | null;
-			quoted: boolean;
-			snapshot_at?: string | null;
-		};
 		VolumeSnapshotSettings: {
 			automatic?: boolean;
 			classification?: string | null;
@@ -8823,6 +8849,7 @@ export interface components {
 			next_at?: string | null;
 			price?: components["schemas"]["SnapshotPrice"] | null;
 			problem?: string | null;
+			protection?: components["schemas"]["VolumeProtection"];
 			settings: components["schemas"]["VolumeSnapshotSettings"];
 			snapshots: components["schemas"]["DatasetView"][];
 			task?: string | null;
@@ -10282,6 +10309,39 @@ export interface operations {
 				content: {
 					"application/json": components["schemas"]["MissingArtifacts"];
 				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	artifacts_received: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["DigestList"];
+			};
+		};
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
 			};
 			400: components["responses"]["E400"];
 			401: components["responses"]["E401"];
@@ -11891,6 +11951,72 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	datasets_quote_copies: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["CopyQuote"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_confirm_copies: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["CopyConfirmation"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	datasets_copy: {
 		parameters: {
 			query?: never;
@@ -11996,95 +12122,6 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
-	datasets_quote_copies: {
-		parameters: {
-			query?: never;
-			header?: never;
-			path: {
-				dataset: string;
-			};
-		};
-		requestBody?: never;
-		responses: {
-			200: {
-				headers: {
-					[name: string]: unknown;
-				};
-				content: {
-					"application/json": components["schemas"]["CopyQuote"];
-				};
-			};
-			400: components["responses"]["E400"];
-			401: components["responses"]["E401"];
-			403: components["responses"]["E403"];
-			404: components["responses"]["E404"];
-			429: components["responses"]["E429"];
-			500: components["responses"]["E500"];
-			503: components["responses"]["E503"];
-		};
-	};
-	datasets_confirm_copies: {
-		parameters: {
-			query?: never;
-			header?: never;
-			path: {
-				dataset: string;
-			};
-		};
-		requestBody: {
-			content: {
-				"application/json": components["schemas"]["CopyConfirmation"];
-			};
-		};
-		responses: {
-			200: {
-				headers: {
-					[name: string]: unknown;
-				};
-				content: {
-					"application/json": components["schemas"]["DatasetView"];
-				};
-			};
-			400: components["responses"]["E400"];
-			401: components["responses"]["E401"];
-			403: components["responses"]["E403"];
-			404: components["responses"]["E404"];
-			429: components["responses"]["E429"];
-			500: components["responses"]["E500"];
-			503: components["responses"]["E503"];
-		};
-	};
-	datasets_quote_upload: {
-		parameters: {
-			query?: never;
-			header?: never;
-			path: {
-				dataset: string;
-			};
-		};
-		requestBody: {
-			content: {
-				"application/json": components["schemas"]["NewDataset"];
-			};
-		};
-		responses: {
-			200: {
-				headers: {
-					[name: string]: unknown;
-				};
-				content: {
-					"application/json": components["schemas"]["CopyQuote"];
-				};
-			};
-			400: components["responses"]["E400"];
-			401: components["responses"]["E401"];
-			403: components["responses"]["E403"];
-			404: components["responses"]["E404"];
-			429: components["responses"]["E429"];
-			500: components["responses"]["E500"];
-			503: components["responses"]["E503"];
-		};
-	};
 	datasets_estimate: {
 		parameters: {
 			query?: {
@@ -12180,6 +12217,43 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	datasets_quote_upload: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewDataset"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["CopyQuote"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	dependants_list: {
