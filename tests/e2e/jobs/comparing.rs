@@ -31,7 +31,13 @@ pub(super) async fn a_sweep_is_fetched_later_and_sorted_by_its_own_results(ring:
     cli("run --name scored --fetch metrics.json -- sh score.sh", 0);
     for (flag, has_metrics) in [("", true), ("", true), (" --purge", false), ("", false)] {
         cli(&format!("result delete scored --yes{flag}"), 0);
-        assert_eq!(cli("ps -o json", 0).contains("\"score\""), has_metrics, "after a deletion with {flag:?}");
+        let table = ring.get(0, "/v1/tasks:table?limit=1000").await.unwrap();
+        let row = table["items"].as_array().unwrap().iter().find(|row| row["name"] == "scored").unwrap();
+        assert_eq!(
+            row["metrics"]["score"] == serde_json::json!(7.0),
+            has_metrics,
+            "after a deletion with {flag:?}: {row}"
+        );
     }
 
     // The local state must not reach a new run, and a resumed one needs no option again.

@@ -215,7 +215,7 @@ async fn a_lost_home_returns_at_the_next_start_and_its_snapshots_go_with_the_wor
     let mut a = Machine::join(&ring, "a", &invite(&ring));
     expect(&ring, "a:ready:0", 1).await;
 
-    let create = "workspace create lab --pool workers --size 16MiB --cpu 0.5 --memory 64MiB";
+    let create = "workspace create lab --pool workers --size 16MiB --cpu 0.5 --memory 64MiB --storage 20MiB";
     prints(&ring, 0, create, 0, "snapshots: automatic");
     prints(&ring, 0, "exec lab -- touch notebook", 0, "");
     prints(&ring, 0, "workspace stop lab", 0, "");

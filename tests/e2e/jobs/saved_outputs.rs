@@ -36,12 +36,15 @@ async fn every_rank_gets_its_outputs_back_as_they_were_at_the_save() {
 
     let is_saved = || cli(&ring, &format!("task checkpoint {id} --output saved")).output().unwrap().status.success();
     ring.wait_until("a checkpoint is saved", || async { is_saved() }).await;
-    assert_eq!(ring.folder().join("saved").read_dir().unwrap().count(), 1);
+    assert!(ring.folder().join("saved/.causeway-outputs/1/files/out/best-1").exists(), "it has the only copy");
 
     give_all("work");
     ring.wait_until("both ranks have worked on", || async { all_have("worked") }).await;
     give_all("stop");
     succeeded(&ring, id).await;
+
+    ok(&ring, &format!("task checkpoint {id} --output last"));
+    assert_eq!(ring.folder().join("last").read_dir().unwrap().count(), 1);
 
     ok(&ring, &format!("task artifacts {id} --output results"));
     let files = ring.folder().join("results/out").read_dir().unwrap().flatten();

@@ -144,7 +144,7 @@ const SHORT_LIVED_SPAWNS: &str = "
     workloads/runs/src/images.rs:1 workloads/runs/src/renewal.rs:2 workloads/runs/src/starting.rs:3 workloads/runs/src/stall/mod.rs:1
     products/gateway/src/service/models.rs:1 products/gateway/src/service/review.rs:2 products/services/src/polling.rs:1
     products/gateway/src/link.rs:1 products/gateway/src/routes/listener.rs:1 capacity/supply/src/workers/gang/mod.rs:1
-    capacity/guests/src/bans.rs:1
+    capacity/guests/src/bans.rs:1 shared/artifacts/src/routes.rs:1
     capacity/supply/src/additions/mod.rs:1 capacity/supply/src/operations/driver.rs:2 capacity/supply/src/operations/webhook.rs:1
     capacity/supply/src/workers/backend.rs:2 capacity/supply/src/workers/monitor.rs:1 workloads/tasks/src/checkpoints/custodian.rs:2
     workloads/tasks/src/negotiation/copies.rs:1 workloads/tasks/src/negotiation/performing.rs:1 workloads/tasks/src/quotas/mod.rs:1

@@ -20,7 +20,7 @@ use node_api::access::Permission;
 use node_api::artifacts::{DIGESTS_MAX, DigestList, EXPLICIT_RECEIPT, MissingArtifacts, StoredView};
 use node_api::problem::{ApiError, Code};
 use node_http::caller::{Caller, Creator};
-use node_http::extract::{Json, Path, Query, Service};
+use node_http::extract::{Json, Path, Query};
 use node_http::state::AppState;
 use node_http::task_lookup::TaskLookup;
 use std::sync::Arc;
@@ -167,7 +167,6 @@ pub async fn missing(
 pub async fn received(
     State(state): State<AppState>,
     caller: Caller,
-    Service(artifacts): Service<ProjectArtifacts>,
     Json(DigestList { digests }): Json<DigestList>,
 ) -> Result<StatusCode, ApiError> {
     if digests.len() > DIGESTS_MAX {
@@ -181,7 +180,7 @@ pub async fn received(
             readable.push(digest);
         }
     }
-    note_receipt(artifacts, caller, readable).await?;
+    note_receipt(state.service::<ProjectArtifacts>()?.clone(), caller, readable).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

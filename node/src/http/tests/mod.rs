@@ -436,6 +436,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/plans",
     "/v1/tasks:validate",
     "/v1/artifacts:missing",
+    "/v1/artifacts:received",
     "/v1/datasets/{dataset}",
     "/v1/datasets/{dataset}/fetch",
     "/v1/datasets/{dataset}/copies",

@@ -363,13 +363,19 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
     def download_checkpoint(
         self, task: Task | str, folder: str | os.PathLike[str], *, checkpoint: Checkpoint | int | str | None = None
     ) -> list[Path]:
-        """Unpacks the latest checkpoint, or the one with this number or digest, over the files in `folder`."""
+        """Unpacks the latest checkpoint, or the one with this number or digest, over the files in `folder`.
+
+        If the task has returned no outputs, those of that save are in `.causeway-outputs`.
+        """
         params = _given(checkpoint=_selector(checkpoint))
         path = _path(task) + "/checkpoint"
         found = Checkpoint.parse(self._connection.call_when_ready("GET", path, params=params, headers=_STORED_NAMES))
         written = self._save([Artifact("checkpoint", found.digest, found.size_bytes, False, ".")], Path(folder), None)
 
-        # The outputs that were saved with it, if any, are no part of the program's folder.
+        # This download starts the checkpoint's expiry, so its outputs stay unless the task has returned later ones.
+        if not self._connection.call("GET", _path(task)).get("artifacts"):
+            return written
+
         outputs = Path(folder, ".causeway-outputs")
         shutil.rmtree(outputs, ignore_errors=True)
         return [file for file in written if not file.is_relative_to(outputs)]

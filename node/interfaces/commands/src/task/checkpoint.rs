@@ -103,7 +103,8 @@ pub(super) async fn run(context: &Context, arguments: CheckpointArgs) -> Result<
         // Without a download, the digest is printed for a program to fetch and verify.
         if target.is_some() { names_for(target.as_deref(), query) } else { Extra { query, ..Extra::default() } }
     };
-    let known = task.status().await?.checkpoint.clone();
+    let status = task.status().await?;
+    let known = status.checkpoint.clone();
     let found = task
         .call(async |client| {
             let found =
@@ -123,8 +124,13 @@ pub(super) async fn run(context: &Context, arguments: CheckpointArgs) -> Result<
         })
         .await?;
     if let Some(target) = target.as_ref().filter(|target| !is_stdout(target)) {
-        // The outputs that were saved with it, if any, are no part of the program's folder.
-        let _ = std::fs::remove_dir_all(target.join(SAVED_OUTPUTS));
+        // This download starts the checkpoint's expiry, so its outputs stay unless the task has returned later ones.
+        let saved = target.join(SAVED_OUTPUTS);
+        if !status.artifacts.is_empty() {
+            let _ = std::fs::remove_dir_all(saved);
+        } else if saved.is_dir() {
+            output.say(format!("the outputs at that save are in {}, by rank", saved.display()));
+        }
     }
 
     let time = |checkpoint: &TaskCheckpointView| checkpoint.saved_at.parse::<jiff::Timestamp>().ok();

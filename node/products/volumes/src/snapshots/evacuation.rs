@@ -66,7 +66,8 @@ impl Volumes {
         let owner = self.parts.members.region(owner);
         Err(refused(format!("volume {id} of {owner} was not moved: {why:.500}")).hint(format!(
             "Make room for it, have its owner run `causeway volume move`, or give up its files with \
-             `causeway volume delete {arguments}`. Then repeat the removal."
+             `causeway volume delete {arguments}`. Then repeat the removal. If its machine is gone for good, add `--force` \
+             instead: its owner can then restore it from a snapshot."
         )))
     }
 }

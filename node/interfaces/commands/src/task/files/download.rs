@@ -91,9 +91,11 @@ pub(crate) async fn fetch_outputs_since(
     if page.items.is_empty() {
         if task.state != "succeeded" {
             let state = &task.state;
-            return Err(
-                anyhow!("the task has no outputs: its state is {state}; see `causeway task explain {id}`").into()
-            );
+            let advice = match task.checkpoint {
+                Some(_) => format!("`causeway task checkpoint {id} --output DIR` fetches those of its last save"),
+                None => format!("see `causeway task explain {id}`"),
+            };
+            return Err(anyhow!("the task has no outputs: its state is {state}; {advice}").into());
         }
         if name.is_none() {
             output.say("the task left no outputs");
