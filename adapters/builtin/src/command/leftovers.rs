@@ -14,18 +14,13 @@ const MASKED_BYTES_MIN: usize = 4;
 /// Describes the processes that remain of a command that exited at `exited_at`. Call this just before killing them.
 /// Blocks for up to a second, and not at all if there are none.
 pub fn find(list: impl Fn() -> Vec<i32>, exited_at: Instant, secrets: &RunSecrets) -> Option<KilledProcesses> {
-    // Causeway's own helpers, such as the entry server, are forks of this process. A zombie has no arguments.
+    // Causeway's own helpers, such as the entry server, are forks of this process.
     let own = std::fs::read("/proc/self/cmdline").unwrap_or_default();
-    let arguments_of = |pid: i32| {
-        std::fs::read(format!("/proc/{pid}/cmdline"))
-            .ok()
-            .filter(|arguments| !arguments.is_empty() && *arguments != own)
-    };
 
     loop {
         let mut pids = list();
         pids.sort_unstable();
-        let remaining: Vec<Vec<u8>> = pids.into_iter().filter_map(arguments_of).collect();
+        let remaining: Vec<Vec<u8>> = pids.into_iter().filter_map(arguments_of).filter(|it| *it != own).collect();
         if remaining.is_empty() {
             return None;
         }
@@ -37,6 +32,22 @@ pub fn find(list: impl Fn() -> Vec<i32>, exited_at: Instant, secrets: &RunSecret
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// `None` if the process has exited.
+fn arguments_of(pid: i32) -> Option<Vec<u8>> {
+    let arguments = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    if !arguments.is_empty() {
+        return Some(arguments);
+    }
+
+    // A zombie has no arguments, and neither has a process in the middle of an exec. Its name stands in for them.
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+    if field("State:")?.starts_with(['Z', 'X']) {
+        return None;
+    }
+    Some(field("Name:")?.as_bytes().to_vec())
 }
 
 /// A command line on one line, without the run's secrets.
