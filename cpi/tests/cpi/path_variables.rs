@@ -35,7 +35,8 @@ fn a_continuation_has_the_paths_of_its_job_and_its_own_destinations() {
     let with = |path: &str, to: &str| {
         task(&format!("outputs: [{{ path: '{path}', to: 's3://b/{to}' }}]\ncheckpoint: 'c/{path}'"))
     };
-    let (first, own) = (TaskId([1; 16]), TaskId([2; 16]));
+    let first = TaskId([1; 16]);
+    let own = TaskId([2; 16]);
     let job = Some(JobId { task: first, array: None });
     let written = with("${CAUSEWAY_TASK}", "${CAUSEWAY_TASK}");
 

@@ -33,7 +33,8 @@ async fn results_wait_in_a_full_store_until_others_are_deleted() {
     let gate = start(&client, &task("gate", "sleep 600", json!({}))).await;
     start(&client, &task("reader", "true", json!({ "after": gate, "inputs": ["task:twins/small"] }))).await;
     // Once a result waits for space, the project can submit nothing more.
-    let (second, huge) = (job("second", 600_001), job("huge", 2_000_000));
+    let second = job("second", 600_001);
+    let huge = job("huge", 2_000_000);
     let (second, huge) = tokio::join!(start(&client, &second), start(&client, &huge));
     for id in [&second, &huge] {
         ring.wait_for(0, &format!("/v1/tasks/{id}"), has("/reason/code", "disk_full")).await;

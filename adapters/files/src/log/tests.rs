@@ -53,7 +53,8 @@ fn assert_keeps_both_ends(path: &Path, written: &[u8], tail_min: usize, random: 
 fn any_writes_keep_both_ends_masked_and_within_the_limit() {
     for seed in 0..150 {
         let random = &mut StdRng::seed_from_u64(seed);
-        let (folder, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let copies = tempfile::tempdir().unwrap();
         let (original, copied) = (folder.path().join("stdout"), copies.path().join("stdout"));
         let mut writer = LogWriter::open(folder.path(), CAP, SECRETS).unwrap();
         let update_copy = || {
@@ -117,8 +118,10 @@ fn a_copy_refuses_a_gap_in_its_beginning() {
 #[test]
 fn logs_are_whole_until_the_files_need_the_storage() {
     let random = &mut StdRng::seed_from_u64(1);
-    let (folder, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (stdout, limit) = (folder.path().join("stdout"), LogLimit { storage_bytes: 1 << 20, ..CAP });
+    let folder = tempfile::tempdir().unwrap();
+    let copies = tempfile::tempdir().unwrap();
+    let stdout = folder.path().join("stdout");
+    let limit = LogLimit { storage_bytes: 1 << 20, ..CAP };
     let mut writer = LogWriter::open(folder.path(), limit, [""; 0]).unwrap();
 
     let mut written = Vec::new();
@@ -141,7 +144,8 @@ fn logs_are_whole_until_the_files_need_the_storage() {
 
     // Both ends outlast a full storage.
     writer.set_file_bytes(u64::MAX);
-    let (kept, half) = (read_all(&stdout, random), LIMIT as usize / 2);
+    let kept = read_all(&stdout, random);
+    let half = LIMIT as usize / 2;
     assert!(kept.starts_with(&written[..half]) && kept.ends_with(&written[written.len() - half * 3 / 4..]));
     assert!(stored_bytes(folder.path()).unwrap() < 64 << 10);
 }
@@ -152,7 +156,8 @@ fn logs_and_their_copies_stay_within_the_storage_and_the_disk() {
     for (limit, expected) in
         [(roomy, 60 << 10..68 << 10), (LogLimit { free_bytes_min: u64::MAX, ..roomy }, 1..10 << 10)]
     {
-        let (folder, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let copies = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::open(folder.path(), limit, [""; 0]).unwrap();
         for stream in STREAMS {
             for number in 0..200 {

@@ -56,7 +56,8 @@ pub(super) fn parts(size: u64) -> impl Iterator<Item = Range<u64>> {
 }
 
 pub(super) fn pieces(file: &Arc<File>, range: Range<u64>) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {
-    let (file, end) = (Arc::clone(file), range.end);
+    let file = Arc::clone(file);
+    let end = range.end;
     range.step_by(PIECE_BYTES as usize).map(move |offset| {
         let mut piece = vec![0; PIECE_BYTES.min(end - offset) as usize];
         file.read_exact_at(&mut piece, offset).map(|()| piece)

@@ -267,7 +267,8 @@ impl<'a> Uploader<'a> {
         object: &Object,
         rank: u32,
     ) -> Result<bool, Reason> {
-        let (bucket, variant_key) = (store.bucket(), name.variant_key(rank));
+        let bucket = store.bucket();
+        let variant_key = name.variant_key(rank);
         let guard = Guard::read(self.session, store, &variant_key, rank, false).await?;
         if guard.of_this_run().is_some() {
             return Ok(true);
@@ -313,7 +314,9 @@ impl<'a> Uploader<'a> {
         size: u64,
         guard: &Guard<'_>,
     ) -> Result<bool, Reason> {
-        let (http, credentials, key) = (&self.session.http, store.credentials.as_ref(), guard.key);
+        let http = &self.session.http;
+        let credentials = store.credentials.as_ref();
+        let key = guard.key;
         let create = async || {
             let mark = guard.mark();
             let url = sign(store.bucket().create_multipart_upload(credentials, key), &mark);

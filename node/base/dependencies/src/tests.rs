@@ -83,7 +83,8 @@ impl Region {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_version_takes_its_name_with_it() {
-    let (region, owner) = (Region::new(), Owner { user: "ana", project: "p" });
+    let region = Region::new();
+    let owner = Owner { user: "ana", project: "p" };
     let dataset = |name| Kind::Dataset.in_project("p", name);
     for name in ["corpus@1", "corpus@2"] {
         let mut version = Object::owned(Kind::Dataset, owner, name);

@@ -132,7 +132,8 @@ impl<'a> EngineListing<'a> {
     fn has(&mut self, unpacked: &Path, name: &str) -> bool {
         let storage = self.storage;
         let opened = self.engine.get_or_insert_with(|| {
-            let (vault, vault_key) = (unpacked.join(VAULT), unpacked.join(VAULT_KEY));
+            let vault = unpacked.join(VAULT);
+            let vault_key = unpacked.join(VAULT_KEY);
             EngineReader::open(&unpacked.join(DATA), storage, &vault, &vault_key).ok().flatten()
         });
         let (Some(engine), Some((folder, _))) = (opened.as_ref(), name.split_once('/')) else { return false };

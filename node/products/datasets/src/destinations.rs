@@ -158,7 +158,8 @@ impl Datasets {
                 Some(with_tolerance(costs.iter().map(|cost| cost.day_micro / 24).fold(0, u64::saturating_add)))
             }
             (Some(costs), Some(_)) => {
-                let (costs, name) = (costs_in_words(costs), reference(key));
+                let costs = costs_in_words(costs);
+                let name = reference(key);
                 let detail =
                     format!("a copy in {region} costs {costs}; confirm that with `causeway data protect {name}`");
                 return Err(one_copy(OneCopyCause::Unconfirmed, detail));

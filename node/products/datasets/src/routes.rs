@@ -299,7 +299,8 @@ async fn put(
     let (project, datasets) = (owner.project, datasets?.0);
     let mut version = datasets.next_version(&owner, &dataset, &new).await?;
 
-    let (states_residency, states_classifications) = (new.residency.is_some(), new.classifications.is_some());
+    let states_residency = new.residency.is_some();
+    let states_classifications = new.classifications.is_some();
     match (new.site_folder, new.digest, new.size_bytes) {
         (None, None, None) if new.from.is_some() && new.pools.is_empty() => {}
         _ if new.from.is_some() => return Err(wrong("from", "cannot be combined with other content or `pools`")),

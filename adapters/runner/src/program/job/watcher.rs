@@ -417,7 +417,8 @@ impl Watcher {
         let needed = tokio::task::spawn_blocking(move || remote::upload_time(&work, &uploads, u64::MAX)).await;
         let (work, limit) = (self.folder.join("work"), left.max(needed.unwrap_or_default()));
         let (sender, events) = std::sync::mpsc::channel();
-        let (run, progress) = (self.uploading.clone(), Arc::clone(&self.progress));
+        let run = self.uploading.clone();
+        let progress = Arc::clone(&self.progress);
         let mut upload = Transfer::upload(&work, &self.order, &self.options, run, self.rank, limit, progress, sender);
         loop {
             tokio::select! {

@@ -213,7 +213,8 @@ impl Builder {
 
     fn give(&self, header: &Header) -> io::Result<()> {
         let Some((user, group)) = self.owner else { return Ok(()) };
-        let (user, group) = (Some(Uid::from_raw(user)), Some(Gid::from_raw(group)));
+        let user = Some(Uid::from_raw(user));
+        let group = Some(Gid::from_raw(group));
         Ok(chownat(self.parent(), header.name(), user, group, AtFlags::SYMLINK_NOFOLLOW)?)
     }
 

@@ -227,7 +227,8 @@ impl LogCopy {
         let Some(piece) = found else { return Ok(Chunk { offset, bytes: Bytes::new() }) };
 
         let start = piece.range().start;
-        let (within, bytes_max) = (offset.saturating_sub(start), bytes_max.max(1));
+        let within = offset.saturating_sub(start);
+        let bytes_max = bytes_max.max(1);
         let bytes = match piece {
             Piece::Stored(segment) => segment.read(store, within, bytes_max as u64).await?,
             Piece::Memory(_, bytes) => {

@@ -134,7 +134,8 @@ impl Merger {
 
     /// Exponential search of the index for one of the last marks that have been passed. That at offset `passed` has.
     async fn seek(&self, log: &RunLog<'_>, mut passed: u64) -> Result<u64, TaskError> {
-        let (mut step, mut is_growing) = (SEEK_MARKS, true);
+        let mut step = SEEK_MARKS;
+        let mut is_growing = true;
         for _ in 0..SEEK_READS_MAX {
             let offset = passed.saturating_add(step.saturating_mul(Mark::BYTES as u64));
             let chunk = log.read(Part::Index, offset, Mark::BYTES).await?;

@@ -67,7 +67,8 @@ impl TaskService {
             return Ok(true);
         }
 
-        let (store, entry) = (self.parts.store.clone(), task.clone());
+        let store = self.parts.store.clone();
+        let entry = task.clone();
         let Some(archives) = spawn_blocking(move || archives(&store, &entry)).await?? else { return Ok(false) };
         let mut is_complete = true;
         for (provider, file) in archives.iter().filter(|_| has_receiver(task)) {
@@ -88,7 +89,8 @@ impl TaskService {
 
         if !store.names(id, &digest) && !store.is_discarded(id, &digest) && is_member {
             // Without room it stays at the provider, and does not count as a result that waits for space.
-            let (checker, size_bytes) = (store.clone(), file.size_bytes);
+            let checker = store.clone();
+            let size_bytes = file.size_bytes;
             if spawn_blocking(move || checker.check_room(size_bytes)).await?.is_err() {
                 return Ok(false);
             }
