@@ -233,6 +233,72 @@ impl PriceList {
     }
 }
 
+/// Hourly prices as an operator has written them, in millionths of the currency's main unit. A price of 0 gives capacity
+/// away. One that is absent does not: where members charge, other regions cannot use what has no price.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StatedPrice {
+    /// ISO 4217 code, for example `CNY`.
+    pub currency: String,
+    /// Price per core-hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_core_hour_micro: Option<u64>,
+    /// Price per GiB-hour of memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_gib_hour_micro: Option<u64>,
+    /// Price per chip-hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chip_hour_micro: Option<u64>,
+}
+
+impl StatedPrice {
+    /// The prices that are charged. An absent one adds nothing.
+    pub fn list(&self) -> PriceList {
+        PriceList {
+            currency: self.currency.clone(),
+            cpu_core_hour_micro: self.cpu_core_hour_micro.unwrap_or(0),
+            memory_gib_hour_micro: self.memory_gib_hour_micro.unwrap_or(0),
+            chip_hour_micro: self.chip_hour_micro.unwrap_or(0),
+        }
+    }
+
+    /// The work that it does not price. A charge for memory prices work without chips, but free memory does not.
+    pub fn missing(&self) -> MissingPrices {
+        let charges_memory = self.memory_gib_hour_micro.is_some_and(|micro| micro > 0);
+        MissingPrices {
+            cores: self.cpu_core_hour_micro.is_none() && !charges_memory,
+            chips: self.chip_hour_micro.is_none(),
+        }
+    }
+}
+
+impl From<PriceList> for StatedPrice {
+    fn from(list: PriceList) -> Self {
+        Self {
+            currency: list.currency,
+            cpu_core_hour_micro: Some(list.cpu_core_hour_micro),
+            memory_gib_hour_micro: Some(list.memory_gib_hour_micro),
+            chip_hour_micro: Some(list.chip_hour_micro),
+        }
+    }
+}
+
+/// The kinds of work for which nobody has priced a pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct MissingPrices {
+    /// Work without chips.
+    pub cores: bool,
+    /// Work with chips.
+    pub chips: bool,
+}
+
+impl MissingPrices {
+    /// The name of the price that work of this size lacks, if it lacks one: `core` or `chip`.
+    pub fn for_size(self, size: &Quantity) -> Option<&'static str> {
+        if size.chip_milli > 0 { self.chips.then_some("chip") } else { self.cores.then_some("core") }
+    }
+}
+
 /// A pool that a region shares. The operator declares it, and the adapter fills in its inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -202,6 +202,7 @@ impl Placement {
             RestoreError::Backend(StoredPoolsError::Local(error)) => StartPlacementError::Local(error),
             error => StartPlacementError::Pools(error),
         })?;
+        let members_charge = plugins.restore_price_terms().await.map_err(TaskRecordsError::from)?;
         let restrictions = plugins.initial_restrictions().await;
         let store =
             ArtifactStore::open(config.artifacts_dir(), &config.artifacts_key_file(), config.data.free_bytes_min)?
@@ -276,6 +277,9 @@ impl Placement {
             restore_bookings(machine);
             restore_history(machine);
             restore_series(machine);
+            if members_charge {
+                machine.restore_members_charge();
+            }
             machine.set_pool_details(plugins.pool_details());
         })?;
         let negotiation = negotiation.scored_by(Scorer::new(&section.scorer, members.clone()));
@@ -322,6 +326,8 @@ impl Placement {
         }));
         let datasets = (datasets, backends.clone());
         let leases = negotiation.read_model().records().clone();
+        let records = leases.clone();
+        backends.read_progress_with(move |run| records.run_progress(run));
         backends.read_kinds_with(move |run| leases.run_kind(run));
         let executor = ExecutorParts {
             backends,
@@ -414,6 +420,7 @@ impl Placement {
             idempotency_ttl_ms: config.http.idempotency_ttl_s.saturating_mul(1000),
             classifications: config.negotiation.classifications.clone(),
             submits_max: config.http.concurrency_max,
+            is_billed: config.billing.enabled,
         });
         let service = Arc::new(service.with_checkpoints(run_services.checkpoints.clone()));
         service.resolve_with(models);

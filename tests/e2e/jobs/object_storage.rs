@@ -25,6 +25,7 @@ network = "none"
 class = "GC"
 identifiers = ["{identifier}"]
 firmness = "held"
+price = { currency = "", cpu_core_hour_micro = 0 }
 [[pools.classes]]
 name = "std-8"
 cpu_model = "INX8480P"

@@ -12,7 +12,7 @@ backend = "local"
 class = "IC"
 firmness = "held"
 carbon_g_per_kwh = 500
-price = { currency = "CNY", chip_hour_micro = 36000000 }
+price = { currency = "CNY", cpu_core_hour_micro = 0, chip_hour_micro = 36000000 }
 [[pools.classes]]
 name = "h800"
 cpu_model = "INX8480P"

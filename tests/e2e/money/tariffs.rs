@@ -99,6 +99,34 @@ async fn a_run_is_offered_and_charged_the_highest_rate_it_can_reach_less_its_dis
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_pool_takes_guests_only_for_what_has_a_price() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, backend: "fake", ..RingOptions::default() }).await.unwrap();
+    ring.wait_for(1, "/v1/pools", |page| items(page).iter().any(|pool| pool["region"] == "r0")).await;
+    let add = "pool add new --backend fake --cores 8 --memory 32G --chip H800 --chips 8";
+    prints(&ring, 1, add, 0, "causeway pool change new --currency CODE --core-price PRICE --chip-price PRICE");
+
+    let mut task = document("1h");
+    task["resources"] = json!({ "cpu": 1 });
+    task["placement"] = json!({ "filter": "pool = new" });
+    let plan = format!("task plan {}", file(&ring, "new.json", &task.to_string()));
+    ring.wait_for_output(0, &plan, "has no valid tariff or price").await;
+    ring.wait_for_output(1, "alert list", "pool_unpriced").await;
+
+    ring.kill_and_restart(1).await.unwrap();
+    ring.wait_for_output(1, "pool list --own", "unpriced").await;
+
+    prints(&ring, 1, "pool change new --currency CNY --chip-price 18", 0, "18.000000");
+    ring.wait_for_output(0, &plan, "has no core price").await;
+
+    prints(&ring, 1, "pool change new --core-price 0", 0, "18.000000");
+    let client = ring.client(0).unwrap();
+    ring.wait_until("the plan no longer lacks a price", || async { !cli(&ring, 0, &plan).1.contains("core price") })
+        .await;
+    let id = submit(&client, &task, "free").await.unwrap()["id"].as_str().unwrap().to_owned();
+    ring.wait_for(0, &format!("/v1/tasks/{id}"), |task| task["place"]["pool"] == "new").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn classes_have_their_own_prices_and_nothing_is_free_by_accident() {
     let configured = "[[pools]]\nname = 'kept'\nbackend = 'fake'\nclass = 'IC'\nfirmness = 'held'\nrequire_chips = true\n\
         price = { currency = 'CNY', chip_hour_micro = 1000000 }\n[[pools.classes]]\nname = 'a'\ncpu_model = 'INX8480P'\n\
@@ -107,7 +135,7 @@ async fn classes_have_their_own_prices_and_nothing_is_free_by_accident() {
     let pools = vec![None, Some(configured.to_owned())];
     let options = RingOptions { nodes: 2, pools, first_without_chips: true, ..RingOptions::default() };
     let mut ring = Ring::start(options).await.unwrap();
-    let server = "--cores 8 --memory 32G --storage 100G --chips 8";
+    let server = "--cores 8 --memory 32G --storage 100G --chips 8 --chip-price 0";
     prints(
         &ring,
         1,

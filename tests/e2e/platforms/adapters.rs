@@ -31,7 +31,7 @@ fn plugin(name: &str, program: &Path, config: &str) -> String {
 /// The `local` adapter as an out-of-process plugin named `own`.
 fn own() -> String {
     let program = binary("causeway-adapter-local").expect("is built");
-    plugin("own", &program, "{ runs_dir = \"{dir}/runs\" }")
+    plugin("own", &program, "{ runs_dir = \"{dir}/runs\", devices.required = false }")
 }
 
 /// A pool backed by one plugin. It has chips, so that a task can select it.
@@ -234,6 +234,8 @@ async fn a_vault_secret_does_not_leak() {
     // A second node logs the gossip that it receives from the first.
     let each = vec![own() + &entry + &chips_of("toy") + fast, "[log]\nlevel = \"debug\"\n".to_owned()];
     let plain = chips_of("local").replace("chip = { model = \"NVH800S80\", kind = \"GPU\" }\n", "");
+    let plain =
+        plain.replace("[[pools.classes]]", "price = { currency = '', cpu_core_hour_micro = 0 }\n[[pools.classes]]");
     let pools = vec![None, Some(plain.replace("chip_milli = 8000", "chip_milli = 0"))];
     let options =
         RingOptions { nodes: 2, backend: "own", first_without_chips: true, each, pools, ..RingOptions::default() };

@@ -12,7 +12,7 @@ backend = "cluster"
 class = "GC"
 firmness = "held"
 classes = []
-price = { currency = "CNY", cpu_core_hour_micro = 1000 }
+price = { currency = "CNY", cpu_core_hour_micro = 1000, chip_hour_micro = 0 }
 "#;
 
 /// The files through which a test controls the platform.

@@ -9,12 +9,16 @@ use std::time::{Duration, Instant};
 async fn another_region_lists_filters_and_places_on_a_thousand_pools() {
     let mut ring = ring(2, String::new()).await;
     let row = |n: u32| {
-        format!("p{n:03},1,INX8480P,64,512G,1T,{},8,CNY,{}\n", if n == 999 { "NVA100P40" } else { "NVA100S80" }, n + 1)
+        format!(
+            "p{n:03},1,INX8480P,64,512G,1T,{},8,CNY,0,{}\n",
+            if n == 999 { "NVA100P40" } else { "NVA100S80" },
+            n + 1
+        )
     };
     let (file, rows) = (ring.folder().join("pools.csv"), (0..1_000).map(row).collect::<String>());
     std::fs::write(
         &file,
-        format!("pool,servers,cpu_model,cores,memory,storage,chip,chips,currency,chip_price\n{rows}"),
+        format!("pool,servers,cpu_model,cores,memory,storage,chip,chips,currency,core_price,chip_price\n{rows}"),
     )
     .unwrap();
     let imported =

@@ -81,7 +81,12 @@ async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
     let began = utc_day();
     let [one_run, caught, cleared] = [(523, 521..=523), (166, 164..=176), (565, 559..=565)]
         .map(|(exact, after_midnight)| Score { began, exact, after_midnight });
-    exits(&ring, 1, &format!("pool add big --backend local --servers 1 --cores 4096 --memory 1G {REST}"), 0);
+    exits(
+        &ring,
+        1,
+        &format!("pool add big --backend local --servers 1 --cores 4096 --memory 1G --core-price 0 {REST}"),
+        0,
+    );
     let identifier = identifier_of(&ring, "big", 4096).await;
 
     // A probe always has a budget, which needs a currency.

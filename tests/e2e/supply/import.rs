@@ -54,8 +54,8 @@ fn options_units_and_totals(cli: &Cli<'_>, write: &dyn Fn(&str)) {
     assert_eq!([&totals["servers"], &totals["hour_micro"]["CNY"]], [10, 648_000_000]);
     assert_eq!([&totals["chips"][0]["chip_milli"], &totals["chips"][0]["chip_hour_micro"]], [64_000, 10_000_000]);
     write(&file("0"));
-    let notes = cli.ok(&format!("{import} --dry-run"))["notes"].to_string();
-    assert!(notes.contains("for free") && notes.contains("rent-nvh800s80 (NVH800S80)"), "{notes}");
+    let pools = cli.ok(&format!("{import} --dry-run"))["pools"].to_string();
+    assert!(pools.contains("price per chip-hour: 0") && pools.contains("1 TiB storage"), "{pools}");
 
     // A new price divides the pool, whose servers must not be offered twice.
     write(&file("5840"));

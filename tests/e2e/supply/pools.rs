@@ -7,7 +7,7 @@ use e2e::ring::{binary, contains, items};
 async fn a_pool_is_added_changed_deactivated_and_retired_while_the_node_runs() {
     let mut ring = ring(2, String::new()).await;
     let (cli, buyer) = (Cli(&ring, None), ring.client(1).unwrap());
-    cli.ok("pool add big --backend local --servers 2 --cores 64 --memory 512G --storage 1T --cpu-model INX8480P");
+    cli.ok("pool add big --backend local --servers 2 --cores 64 --memory 512G --storage 1T --cpu-model INX8480P --core-price 0");
     cli.fails("pool add big --backend fake --cores 1 --memory 1G", 5, "already exists");
     cli.fails("pool add other --backend absent --cores 1 --memory 1G", 1, "not a backend");
     cli.fails("pool retire main -y", 5, "configuration file");
@@ -51,7 +51,7 @@ async fn a_plugin_gets_new_pools_without_losing_a_run() {
     let program = binary("causeway-adapter-local").unwrap();
     let sha256 = std::fs::File::open(&program).and_then(adapter_files::folder::digest_of).unwrap().0;
     let plugin = format!(
-        "[[adapters.plugin]]\nname = 'own'\npath = {program:?}\nsha256 = '{sha256}'\nconfig = {{ runs_dir = '{{dir}}/runs' }}"
+        "[[adapters.plugin]]\nname = 'own'\npath = {program:?}\nsha256 = '{sha256}'\nconfig = {{ runs_dir = '{{dir}}/runs', devices.required = false }}"
     );
     let ring = ring(1, plugin).await;
     let (cli, client) = (Cli(&ring, None), ring.client(0).unwrap());

@@ -19,7 +19,7 @@ DISRUPTIONS = (
     "kill_provider",
     "registry",
 )
-PRICE = ("--currency", "CNY", "--core-price", "36")
+PRICE = ("--currency", "CNY", "--core-price", "36", "--chip-price", "0")
 
 # Entering it disrupts the job, which recovers inside the block. Leaving it repairs the site.
 Disruption = AbstractContextManager[None]

@@ -51,7 +51,7 @@ TOOL
   systemctl is-active causeway
 }
 setup_names_the_gpus_and_chooses_outbound() {
-  grep 'offers 2 x NVIDIA H800.*free of charge' summary
+  grep 'offers 2 x NVIDIA H800.*without a price' summary
   grep -x 'network = "outbound"' $config
 }
 doctor_passes() { eventually causeway doctor > out; cat out; grep 'cgroup v2' out; not grep 'isolation local' out; }

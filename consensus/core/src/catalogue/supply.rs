@@ -5,7 +5,7 @@ use super::software::PoolSoftware;
 use crate::json::is_default;
 use crate::negotiation::{BestPlace, ClassPrice, Digest, Outlook, Shape, SpotTerms};
 use cpi::ids::{MemberId, StableKey};
-use cpi::resource::{ChipModel, ComputeClass, Firmness, PriceList, Quantity, VolumePlace};
+use cpi::resource::{ChipModel, ComputeClass, Firmness, MissingPrices, PriceList, Quantity, VolumePlace};
 use cpi::task::job::JobFeatures;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -48,6 +48,9 @@ pub struct PoolDetails {
     /// Whether its servers with chips take only tasks with chips. Peers receive it in [`PoolTerms`] instead.
     #[serde(skip)]
     pub requires_chips: bool,
+    /// Whether `causeway pool change` can change it, for the advice to its own operator.
+    #[serde(skip)]
+    pub is_changeable: bool,
     /// Its server classes whose runs get no device for their chips. Peers learn this from each offer's terms.
     #[serde(skip)]
     pub declared_chips: BTreeSet<String>,
@@ -72,6 +75,9 @@ pub struct PoolTerms {
     /// Whether it has neither a valid tariff nor a price of its own. Other regions then see it as cordoned.
     #[serde(skip_serializing_if = "is_default")]
     pub is_unpriced: bool,
+    /// If only part of it has a price, the work that it declines from other regions.
+    #[serde(skip_serializing_if = "is_default")]
+    pub missing_prices: MissingPrices,
     /// Whether its servers with chips take only tasks with chips.
     #[serde(skip_serializing_if = "is_default")]
     pub requires_chips: bool,

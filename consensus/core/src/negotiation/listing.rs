@@ -8,7 +8,7 @@ use crate::catalogue::{Catalogue, ClassEntry, ClassStatus, Listing, PoolDetails,
 use crate::catalogue::{Room, ShapeStatus, Supply, Update};
 use consensus_base::time::Now;
 use cpi::identifier::Cpi;
-use cpi::resource::{PoolSpec, Quantity};
+use cpi::resource::{MissingPrices, PoolSpec, Quantity};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -21,6 +21,8 @@ impl Negotiator {
                 let member = listing.digest.member;
                 if member == self.me() {
                     reopen_unpriced(&self.provider, &mut listing);
+                } else {
+                    self.provider.note_prices_of_peer(&listing.catalogue);
                 }
                 if self.origin.directory_mut().list(listing, now.mono) {
                     self.origin.wake(now, member, &mut self.out);
@@ -33,6 +35,11 @@ impl Negotiator {
             }
         }
         self.settle(now);
+    }
+
+    /// Restores the knowledge that members charge; see [`Provider::members_charge`].
+    pub fn restore_members_charge(&mut self) {
+        self.provider.set_members_charge();
     }
 
     /// Replaces the details of this region's pools, by name.
@@ -68,6 +75,13 @@ impl Negotiator {
         Listing::new(self.me(), (self.provider.incarnation, sequence), ttl_ms, &self.supply())
     }
 
+    /// This region's capacity as its own users see it, for whom a pool without a price is open.
+    pub fn own_digest(&self) -> Digest {
+        let mut listing = self.listing(0, 0);
+        reopen_unpriced(&self.provider, &mut listing);
+        Arc::unwrap_or_clone(listing.digest)
+    }
+
     /// This region's capacity digest.
     pub fn digest(&self, sequence: u64, ttl_ms: u64) -> Digest {
         Arc::unwrap_or_clone(self.listing(sequence, ttl_ms).digest)
@@ -80,6 +94,12 @@ fn reopen_unpriced(provider: &Provider, listing: &mut Listing) {
         let is_open = provider.is_listed_unpriced(&spec.name) && !is_closed(provider, spec);
         if is_open && listing.digest.pools.get(position).is_some_and(|pool| pool.name == spec.name) {
             Arc::make_mut(&mut listing.digest).pools[position].cordoned = false;
+        }
+    }
+
+    if listing.catalogue.terms().any(|(_, terms)| terms.missing_prices != MissingPrices::default()) {
+        for pool in &mut Arc::make_mut(&mut listing.catalogue).pools {
+            pool.terms.missing_prices = MissingPrices::default();
         }
     }
 }

@@ -200,6 +200,11 @@ impl Region {
         each.chip_milli == 0 && class.per_server.chip_milli > 0 && self.terms(pool).is_some_and(|it| it.requires_chips)
     }
 
+    /// The price that the pool lacks for a guest's task of the size `each`, if it has others.
+    pub(super) fn missing_price(&self, pool: &PoolDigest, each: &Quantity) -> Option<&'static str> {
+        self.terms(pool)?.missing_prices.for_size(each)
+    }
+
     /// A pool's position in the digest. The index is checked, because callers can replace the digest.
     fn position(&self, name: &str) -> Option<usize> {
         let pools = &self.digest.as_ref()?.pools;
@@ -279,12 +284,20 @@ impl Region {
         self.described(pool).any(|cpi| filter.matches(&(IdentifierSource { cpi, dictionary }, status)))
     }
 
-    /// Whether the named pool satisfies the task's prefix, filter and budget currency, according to the digest.
+    /// Whether the named pool satisfies the task's prefix, filter and budget currency, according to the digest. A free pool
+    /// fits a budget in any currency.
     pub fn admits(&self, pool: &str, preferences: &Preferences, dictionary: &Dictionary) -> bool {
         self.pool(pool).is_some_and(|listed| {
+            let is_free = || {
+                listed.classes.iter().all(|it| self.price(listed, it).hour_micro(&it.per_server, &it.per_server) == 0)
+            };
+
             preferences.prefix.as_ref().is_none_or(|prefix| self.has_prefix(listed, prefix))
                 && preferences.filter.as_ref().is_none_or(|filter| self.matches(listed, filter, dictionary))
-                && preferences.budget.as_ref().is_none_or(|budget| budget.currency == listed.price.currency)
+                && preferences
+                    .budget
+                    .as_ref()
+                    .is_none_or(|budget| budget.currency == listed.price.currency || is_free())
         })
     }
 

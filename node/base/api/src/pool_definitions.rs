@@ -1,7 +1,7 @@
 //! Request and response types of `/v1/pool-definitions`.
 
 use crate::collection::ClassValue;
-use cpi::resource::{ComputeClass, Firmness, PoolSpec, PriceList, ServerClass};
+use cpi::resource::{ComputeClass, Firmness, PoolSpec, ServerClass, StatedPrice};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
@@ -26,10 +26,10 @@ pub struct PoolDefinition {
     #[schema(schema_with = classes_schema)]
     #[serde(default)]
     pub classes: Vec<ServerClass>,
-    /// Hourly prices.
+    /// Hourly prices. One that nobody has stated is absent; 0 gives capacity away.
     #[schema(schema_with = price_schema)]
     #[serde(default)]
-    pub price: PriceList,
+    pub price: StatedPrice,
     /// Grams of CO2 per kWh.
     #[serde(default)]
     pub carbon_g_per_kwh: Option<u32>,
@@ -50,13 +50,14 @@ impl PoolDefinition {
         let class = if has_chips { ComputeClass::Intelligent } else { ComputeClass::General };
         let firmness =
             if matches!(backend.as_str(), "local" | "fake" | "workers") { Firmness::Held } else { Firmness::Estimate };
-        Self { backend, partner: None, class, firmness, classes, price: PriceList::default(), carbon_g_per_kwh: None }
+        Self { backend, partner: None, class, firmness, classes, price: StatedPrice::default(), carbon_g_per_kwh: None }
     }
 
     /// The pool as backends and the negotiator take it.
     pub fn to_spec(&self, name: &str) -> PoolSpec {
         let Self { backend, class, firmness, classes, price, carbon_g_per_kwh, partner: _ } = self.clone();
         let (name, identifiers) = (name.to_owned(), Vec::new());
+        let price = price.list();
         PoolSpec { name, backend, class, identifiers, classes, firmness, price, carbon_g_per_kwh, cordoned: false }
     }
 }
@@ -64,7 +65,7 @@ impl PoolDefinition {
 impl From<PoolSpec> for PoolDefinition {
     fn from(spec: PoolSpec) -> Self {
         let PoolSpec { backend, class, classes, firmness, price, carbon_g_per_kwh, .. } = spec;
-        Self { backend, partner: None, class, firmness, classes, price, carbon_g_per_kwh }
+        Self { backend, partner: None, class, firmness, classes, price: price.into(), carbon_g_per_kwh }
     }
 }
 

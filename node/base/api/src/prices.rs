@@ -90,6 +90,11 @@ impl From<PoolView> for PricedPool {
 }
 
 impl PricedPool {
+    /// Whether the reader's region is offered it. A pool without a price is open only to its own region.
+    pub fn is_on_offer(&self) -> bool {
+        !(self.unpriced && self.pool.cordoned)
+    }
+
     /// The prices of one of its server classes.
     pub fn price_of(&self, class: &str) -> ClassPriceView {
         let PoolView { cpu_core_hour_micro, memory_gib_hour_micro, chip_hour_micro, .. } = self.pool;
@@ -103,7 +108,7 @@ impl PricedPool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PriceProblem {
-    /// The pool has no price now, and declines guests.
+    /// The pool has no price now, or none for some of its servers, and declines guests there.
     Unpriced,
     /// It will have none within 14 days.
     TariffEndsSoon,
@@ -111,8 +116,6 @@ pub enum PriceProblem {
     TariffEnds,
     /// Some of its chips cost nothing.
     FreeChips,
-    /// A task without chips can occupy its servers with chips for nothing.
-    FreeCores,
     /// A problem that a later release has added.
     #[serde(other)]
     Other,

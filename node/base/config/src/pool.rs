@@ -1,7 +1,7 @@
 //! The `[[pools]]` entries.
 
 use crate::Network;
-use cpi::resource::{ComputeClass, Firmness, PoolSpec, PriceList, ServerClass};
+use cpi::resource::{ComputeClass, Firmness, PoolSpec, ServerClass, StatedPrice};
 use cpi::task::job::Architecture;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,9 +26,9 @@ pub struct Pool {
     pub classes: Vec<ServerClass>,
     /// How firmly the pool's offers are guaranteed.
     pub firmness: Firmness,
-    /// Hourly prices.
+    /// Hourly prices. Where members charge, other regions can use only what has one, which may be 0.
     #[serde(default)]
-    pub price: PriceList,
+    pub price: StatedPrice,
     /// Grams of CO2 per kWh at the site, if known.
     pub carbon_g_per_kwh: Option<u32>,
     /// If true, the pool accepts no new work.
@@ -97,7 +97,7 @@ impl Pool {
             identifiers,
             classes,
             firmness,
-            price,
+            price: price.into(),
             carbon_g_per_kwh,
             cordoned,
             network: None,
@@ -122,6 +122,7 @@ impl Pool {
     pub fn spec(&self) -> PoolSpec {
         let Self { name, backend, class, identifiers, classes, firmness, price, carbon_g_per_kwh, cordoned, .. } =
             self.clone();
+        let price = price.list();
         PoolSpec { name, backend, class, identifiers, classes, firmness, price, carbon_g_per_kwh, cordoned }
     }
 }

@@ -147,6 +147,8 @@ tables! {
     POOL_COLLECTION = b'J';
     /// The pools whose servers with chips take only tasks with chips.
     POOLS_REQUIRING_CHIPS = 0xc7;
+    /// Whether members charge, and the pools in which a price that is absent counts as 0.
+    POOL_PRICE_TERMS = 0xfe;
     /// The default images and architectures that were set for pools at run time.
     POOL_SOFTWARE = 0xdb;
     /// The disputes of identifiers that this region raised, and their events.

@@ -169,6 +169,7 @@ impl State {
         for pool in self.current_pools().filter(|pool| !self.invalid.contains_key(&pool.name)) {
             let name = || pool.name.clone();
             stored.pools.insert(name(), pool.definition.to_spec(&pool.name));
+            stored.prices.insert(name(), pool.definition.price.clone());
             stored.prevailing.insert(name(), self.prevailing(pool));
             if pool.state == PoolLifeCycle::Inactive || self.blocked(pool, today).is_some() {
                 stored.restrictions.closed_pools.insert(name());

@@ -45,7 +45,7 @@ pub async fn run(GpusArgs { chips }: GpusArgs, context: &Context) -> Result<Exit
     let mut request = chips.as_deref().map(ChipRequest::parse).transpose().map_err(CliError::usage)?;
     let (pools, dictionary) = catalogue(context).await?;
 
-    let on_offer = pools.iter().filter(|it| !it.unpriced).map(|it| &it.pool);
+    let on_offer = pools.iter().filter(|it| it.is_on_offer()).map(|it| &it.pool);
     if let Some(spread) = request.as_ref().and_then(|request| Spread::of(request, on_offer, &dictionary)) {
         let Spread { servers, chips_each } = spread;
         context
@@ -87,8 +87,7 @@ fn rows(pools: &[PricedPool], dictionary: &Dictionary, request: Option<&ChipRequ
     if request.is_some_and(|request| request.chip_milli() == 0) {
         return Err(CliError::usage("the number of chips must be more than 0"));
     }
-    // A pool without a price is not on offer.
-    let priced = pools.iter().filter(|it| !it.unpriced);
+    let priced = pools.iter().filter(|it| it.is_on_offer());
     let classes = priced.flat_map(|it| it.pool.classes.iter().map(move |class| (it, class)));
     let milli_of = |class: &ClassView| request.map_or(class.per_server.chip_milli.min(1000), ChipRequest::chip_milli);
     let suits = |class: &ClassView| {

@@ -198,13 +198,13 @@ pub struct Fields {
     /// The currency of the prices, such as CNY.
     #[arg(long, value_name = "CODE", value_parser = values::currency)]
     currency: Option<String>,
-    /// Price per core-hour.
+    /// Price per core-hour. 0 gives the cores away.
     #[arg(long, value_name = "PRICE", value_parser = crate::prices::parse_flag)]
     core_price: Option<HourlyPrice>,
     /// Price per GiB-hour of memory.
     #[arg(long, value_name = "PRICE", value_parser = crate::prices::parse_flag)]
     memory_price: Option<HourlyPrice>,
-    /// Price per chip-hour.
+    /// Price per chip-hour. 0 gives the chips away.
     #[arg(long, value_name = "PRICE", value_parser = crate::prices::parse_flag)]
     chip_price: Option<HourlyPrice>,
     /// Keep tasks without chips off the pool's servers with chips. --require-chips=false allows them again.
@@ -251,7 +251,7 @@ pub struct Fields {
     /// Memory of each server, such as 512G.
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| values::memory(text, ""))]
     memory: Option<u64>,
-    /// Scratch storage of each server, such as 3.84T.
+    /// Scratch storage of each server, such as 3.84T. Default: as much as its memory.
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| values::storage(text, ""))]
     storage: Option<u64>,
     /// The accelerator model, by name or dictionary code.
@@ -275,9 +275,9 @@ impl Fields {
         pool.carbon_g_per_kwh = self.carbon.or(pool.carbon_g_per_kwh);
         let price = &mut pool.price;
         price.currency = self.currency.as_ref().unwrap_or(&price.currency).clone();
-        price.cpu_core_hour_micro = self.core_price.map_or(price.cpu_core_hour_micro, HourlyPrice::micro);
-        price.memory_gib_hour_micro = self.memory_price.map_or(price.memory_gib_hour_micro, HourlyPrice::micro);
-        price.chip_hour_micro = self.chip_price.map_or(price.chip_hour_micro, HourlyPrice::micro);
+        price.cpu_core_hour_micro = self.core_price.map(HourlyPrice::micro).or(price.cpu_core_hour_micro);
+        price.memory_gib_hour_micro = self.memory_price.map(HourlyPrice::micro).or(price.memory_gib_hour_micro);
+        price.chip_hour_micro = self.chip_price.map(HourlyPrice::micro).or(price.chip_hour_micro);
     }
 
     /// `None` if no option concerns the pool's software.
@@ -367,7 +367,7 @@ impl Fields {
             memory_gib_hour_micro: self.memory_price.map(HourlyPrice::micro),
             chip_hour_micro: self.chip_price.map(HourlyPrice::micro),
         };
-        changes.check_currency(&pool.price).map_err(CliError::usage)
+        changes.check_currency(&pool.price.list()).map_err(CliError::usage)
     }
 
     /// The request that changes the pool `old`, or adds one.

@@ -58,7 +58,7 @@ pub(crate) async fn warn_of_pool(client: &Client, output: &Output, name: &str) -
 /// What the configuration alone shows: it knows neither tariffs nor the chips that a node detects.
 #[cfg(target_os = "linux")]
 pub(crate) fn of_config(config: &Config) -> Vec<PriceWarning> {
-    let warnings = config.pools.iter().filter(|pool| pool.price.chip_hour_micro == 0).filter_map(|pool| {
+    let warnings = config.pools.iter().filter(|pool| pool.price.chip_hour_micro == Some(0)).filter_map(|pool| {
         let has_chips = pool.classes.iter().any(|class| class.per_server.chip_milli > 0);
         let summary = format!("pool {} offers its chips for nothing, unless a tariff prices them", pool.name);
         let next_step = "if that is not intended, set `chip_hour_micro` in the pool's `price`";
@@ -76,13 +76,6 @@ pub async fn warn_of_node(client: Option<Client>, config: &Config, output: &Outp
         return pools.iter().for_each(|pool| print(output, &pool.price_warnings));
     }
     print(output, &of_config(config));
-    let may_detect = config.pools.iter().filter(|pool| pool.backend == "local" && config.adapters.local.detect_chips);
-    for pool in may_detect.filter(|pool| pool.price.chip_hour_micro == 0) {
-        let name = &pool.name;
-        output.say(format!(
-            "note: pool {name} has no chip price, so any chips that the node detects are offered for nothing"
-        ));
-    }
 }
 
 #[cfg(test)]

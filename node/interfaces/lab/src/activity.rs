@@ -103,9 +103,10 @@ async fn add_accounts(admin: &Client) -> anyhow::Result<()> {
 async fn add_limits(admin: &Client, pool: Option<&Pool>) -> anyhow::Result<()> {
     send(admin, Method::PATCH, "/v1/quotas/projects/weather", json!({ "running_tasks": 1 })).await?;
     send(admin, Method::PATCH, "/v1/quotas/projects/vision", json!({ "chip_milli": 64_000, "weight": 2 })).await?;
-    let Some(Pool { name, price, .. }) = pool.filter(|pool| pool.price.cpu_core_hour_micro > 0) else {
+    let Some(Pool { name, price, .. }) = pool.filter(|pool| pool.price.list().cpu_core_hour_micro > 0) else {
         return Ok(());
     };
+    let price = price.list();
     let currency = &price.currency;
     let [cpu, memory, chip, night] =
         [price.cpu_core_hour_micro, price.memory_gib_hour_micro, price.chip_hour_micro, price.cpu_core_hour_micro / 2]

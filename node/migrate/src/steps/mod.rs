@@ -12,15 +12,18 @@
 mod alerts;
 mod datasets;
 mod deferred;
+mod elastic;
 mod labels;
 mod operations;
 mod orders;
 mod outbox;
+mod prices;
 mod probes;
 mod services;
 mod tasks;
 #[cfg(test)]
 mod testing;
+mod working_hours;
 mod workspaces;
 
 use consensus_store::{RecordBatch, Records, StoreError};
@@ -45,10 +48,13 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "pins of probes", format: 6, run: probes::run },
     Step { name: "unsent alerts", format: 6, run: alerts::run },
     Step { name: "unsent notices of work orders", format: 6, run: orders::run },
+    Step { name: "zones of working hours", format: 6, run: working_hours::run },
     Step { name: "projects of machines", format: 6, run: operations::run },
+    Step { name: "releases of elastic machines", format: 6, run: elastic::run },
     Step { name: "purges of datasets", format: 6, run: datasets::run },
     Step { name: "secrets of services", format: 6, run: services::run },
     Step { name: "documents of workspaces", format: 6, run: workspaces::run },
+    Step { name: "terms of pools without a price", format: 6, run: prices::run },
 ];
 
 /// Runs those of `steps` that rows of `from_format` need.

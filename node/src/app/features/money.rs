@@ -28,7 +28,7 @@ pub(super) async fn billing(app: &mut App) -> anyhow::Result<()> {
         &placement.members,
         &inbox,
     ));
-    node_billing::tariffs::alerts::watch(negotiation, &alerts, &app.stop);
+    node_billing::tariffs::alerts::watch(negotiation, &placement.plugins, &alerts, &app.stop);
     let parts = BillingParts {
         config: &app.config,
         identity: consensus_billing::Identity { me: app.me, federation: app.membership.federation.id, key },
@@ -97,7 +97,7 @@ fn measurement_basis(plugins: Arc<Plugins>, dictionary: DictionaryService) -> Ba
 pub(super) async fn reports(app: &mut App) -> anyhow::Result<()> {
     let reports = Reports::new(ReportParts {
         records: app.records.clone(),
-        time_zone: app.config.billing.zone(),
+        time_zone: app.config.time_zone(),
         negotiation: app.get()?,
         registry: app.get()?,
         dictionary: app.get()?,

@@ -88,12 +88,6 @@ impl Answers {
             let regions = |text: &str| text.split_whitespace().map(|one| one.parse().map_err(usage)).collect();
             arguments.invite = ask("Regions to invite, separated by spaces (empty for none)", "", "--invite", regions)?;
         }
-        if matches!(&admission, Admission::Join { invitation, .. } if invitation.enterprises.is_empty()) {
-            context.output.say(
-                "warning: the invitation grants no enterprise code, so this region's pools get no identifiers until \
-                 other members add one with `causeway member enterprises`",
-            );
-        }
 
         ports::check_privileges(arguments, service)?;
         let (port, http_port) = ports::mesh_and_http(host.listen_address(), arguments.port, arguments.http_port)?;
@@ -158,8 +152,8 @@ impl Answers {
             Err(why) => format!("cannot choose network = \"outbound\": {why}\n{}", Network::unchosen("general")),
         };
         format!(
-            "region {} in {place}\noffers {chips}{} cores ({}), {} of memory and {} of storage, free of charge until you set \
-             a price\n{network}\nother regions dial {}{reach}{forwarding}{}",
+            "region {} in {place}\noffers {chips}{} cores ({}), {} of memory and {} of storage, without a price so \
+             far\n{network}\nother regions dial {}{reach}{forwarding}{}",
             self.name,
             self.machine.cores,
             self.machine.cpu_model(&dictionary),

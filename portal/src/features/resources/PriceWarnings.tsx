@@ -6,11 +6,10 @@ import { NodeDetail } from '@/ui/NodeDetail';
 import type { Pool } from './usage';
 
 const problemTitle = labels({
-  unpriced: ["It has no price, and declines other regions' tasks", '没有有效价格，正在拒绝其他区域的任务'],
+  unpriced: ["It lacks a price, and declines other regions' tasks", '缺少有效价格，正在拒绝其他区域的任务'],
   tariff_ends_soon: ['It will have no price within 14 days', '14 天内将没有有效价格'],
   tariff_ends: ['It will have no price when its tariff ends', '资费到期后将没有有效价格'],
   free_chips: ['Its chips cost nothing', '加速卡未收费'],
-  free_cores: ['Tasks without chips can occupy its servers for nothing', '不使用加速卡的任务可免费占用其服务器'],
   other: ['Check its prices', '请检查其价格'],
 });
 

@@ -31,8 +31,8 @@ export interface Offer {
 /** Open offers come first, then by model and lead time. */
 export function offersOf(pools: Pool[]): Offer[] {
   const offers = new Map<string, Offer>();
-  // A pool without a price is not on offer.
-  const priced = pools.filter(({ unpriced }) => !unpriced);
+  // A pool without a price is on offer only in its own region, where it is not cordoned.
+  const priced = pools.filter(({ unpriced, cordoned }) => !(unpriced && cordoned));
   const withChips = priced.flatMap(({ classes }) => classes).filter(({ per_server }) => per_server.chip_milli > 0);
   const serversOf = (model: string) => withChips.filter((it) => it.chip_model === model).map((it) => it.per_server);
   const models = new Set(withChips.map(({ chip_model }) => chip_model ?? ''));

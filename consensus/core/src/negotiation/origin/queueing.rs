@@ -77,6 +77,7 @@ pub(super) fn places(region: &Region, task: &Task, dictionary: &Dictionary) -> V
                     && !need.lacks_stop(class.stops_on_lapse)
                     && (way.ranks == 1 || region.has_servers(pool, class, way.ranks))
                     && quantity
+                        .filter(|need| region.missing_price(pool, need).is_none())
                         .is_some_and(|need| class.per_server.fits(&need) && !region.keeps_off(pool, class, &need))
             });
             places.extend(fitting.map(|class| Target {

@@ -285,9 +285,8 @@ impl Provider {
             let detail = format!("{}/{} is kept for tasks with chips", spec.name, target.class);
             return Err(refuse(ReasonCode::PolicyRefused, detail));
         }
-        if from != self.me && !is_booked && self.unpriced_from(spec, at) == Some(at) {
-            let detail = format!("pool {} has no valid tariff, and accepts no guests until it has a price", spec.name);
-            return Err(Refusal::new(Reason::new(ReasonCode::PoolCordoned, detail), 60_000));
+        if !is_booked {
+            self.check_priced(from, spec, Some(&each), at)?;
         }
         if !self.capacity.per_server(pool, class).fits(&each) {
             return Err(refuse(

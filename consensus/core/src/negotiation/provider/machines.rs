@@ -108,10 +108,22 @@ impl Provider {
         {
             return refuse(ReasonCode::PolicyRefused, format!("pool {pool} serves only its own region: {why}"));
         }
-        if spec.is_some_and(|spec| self.unpriced_from(spec, at) == Some(at)) {
-            return refuse(ReasonCode::PoolCordoned, format!("pool {pool} has no valid tariff"));
+        if let Some(spec) = spec {
+            self.check_priced(buyer, spec, None, at).map_err(|refusal| refusal.reason)?;
         }
         self.check_machine_quota(buyer, added)
+    }
+
+    /// Checks that `pool` has a price for a machine of this whole `size`, if `buyer` is another region.
+    pub fn check_machine_priced(
+        &self,
+        buyer: MemberId,
+        pool: &str,
+        size: &Quantity,
+        at: Timestamp,
+    ) -> Result<(), Reason> {
+        let Some(spec) = self.capacity.specs().find(|spec| spec.name == pool) else { return Ok(()) };
+        self.check_priced(buyer, spec, Some(size), at).map_err(|refusal| refusal.reason)
     }
 
     /// Checks that the prepaid balance of `buyer`, if it has one, covers a day at this price.

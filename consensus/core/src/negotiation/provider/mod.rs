@@ -18,6 +18,7 @@
 //! - Servers: `domains` keeps gangs within one network, and `setbacks` avoids the hosts that failed a task. `reclaim`
 //!   chooses the spot runs that give way, and `preemption` stops them.
 //! - Prices and carbon intensity: `pricing` applies tariffs, `signal` updates, and `outlook` series.
+//!   `unpriced` keeps guests off what has no price.
 
 pub(super) mod absence;
 mod account;
@@ -35,6 +36,7 @@ mod extending;
 mod fetching;
 mod fitting;
 mod flaw;
+mod funded;
 mod hold;
 mod hosts;
 mod lease;
@@ -46,12 +48,14 @@ mod platform;
 mod preemption;
 mod prepaid;
 mod pricing;
+mod progress;
 mod reclaim;
 mod renewing;
 mod restrictions;
 mod setbacks;
 mod shared;
 mod signal;
+mod unpriced;
 mod verdict;
 mod volumes;
 
@@ -113,6 +117,7 @@ pub struct OwnPool {
 pub(super) enum Due {
     Hold(Attempt),
     Lapse(Attempt),
+    Funded(Attempt),
     Resend(Attempt),
     Renew(MemberId),
     Readmit(TaskId),
@@ -168,6 +173,7 @@ pub struct Provider {
     spot: preemption::SpotState,
     /// The tariffs of each pool that has any.
     schedules: BTreeMap<String, Scheduled>,
+    trade: unpriced::Trade,
     /// Pools whose backend is not responding, with the error.
     pub(super) down: BTreeMap<String, String>,
     restrictions: Restrictions,
@@ -252,6 +258,7 @@ impl Provider {
             outlooks: Default::default(),
             spot: Default::default(),
             schedules: BTreeMap::new(),
+            trade: unpriced::Trade::default(),
             down: BTreeMap::new(),
             restrictions: Restrictions::default(),
             credit: Credit::default(),
@@ -582,6 +589,10 @@ impl Provider {
             if record.phase != LeasePhase::Ended {
                 self.timers.arm(Due::Lapse(attempt), until);
             }
+            if record.facts.funded.is_some() {
+                // The run may have been frozen meanwhile, so its holder first gets time to renew it.
+                self.timers.arm(Due::Funded(attempt), now.mono.plus_ms(self.config.renew_every_ms));
+            }
             self.accounts.entry(origin).or_default().leases.insert(attempt);
             self.timers.arm(Due::Renew(origin), now.mono.plus_ms(200));
             self.leases.insert(
@@ -621,6 +632,7 @@ impl Provider {
                     self.drop_hold(&attempt, false);
                 }
                 Due::Lapse(attempt) => self.lapse(now, attempt, out),
+                Due::Funded(attempt) => self.check_funded(now, attempt, out),
                 Due::Resend(attempt) => self.resend(now, attempt, out),
                 Due::Renew(origin) => self.ask_renewal(now, origin, out),
                 Due::Review => self.review(now, out),

@@ -155,7 +155,7 @@ impl Provider {
 
     /// A pool's terms, as the catalogue lists them.
     pub fn terms(&self, pool: &str) -> PoolTerms {
-        let listed = self.schedules.get(pool).map(|scheduled| scheduled.terms.clone()).unwrap_or_default();
+        let listed = self.listed_terms(pool);
         let spot = listed.spot.or_else(|| self.details.get(pool)?.spot);
         let outlook = self.outlooks.listed.get(pool).cloned();
         PoolTerms {
@@ -168,6 +168,23 @@ impl Provider {
         }
     }
 
+    /// The terms that a pool's tariffs state.
+    pub(super) fn scheduled_terms(&self, pool: &str) -> PoolTerms {
+        self.schedules.get(pool).map(|scheduled| scheduled.terms.clone()).unwrap_or_default()
+    }
+
+    /// Those terms, with what the pool declines for lack of a price.
+    fn listed_terms(&self, pool: &str) -> PoolTerms {
+        let mut terms = self.scheduled_terms(pool);
+        self.add_missing_prices(pool, &mut terms);
+        terms
+    }
+
+    /// Whether a tariff priced the pool when its rates were last listed.
+    pub(super) fn is_listed_by_tariff(&self, pool: &str) -> bool {
+        self.schedules.get(pool).is_some_and(|scheduled| self.has_tariff_at(pool, scheduled.listed_at))
+    }
+
     /// The terms on which a pool sells spot capacity at `at`, if it does.
     pub fn spot_terms(&self, pool: &str, at: Timestamp) -> Option<SpotTerms> {
         self.schedule_of(pool).and_then(|schedule| schedule.spot_terms(at)).or_else(|| self.details.get(pool)?.spot)
@@ -178,7 +195,7 @@ impl Provider {
     }
 
     pub(in crate::negotiation) fn is_listed_unpriced(&self, pool: &str) -> bool {
-        self.schedules.get(pool).is_some_and(|scheduled| scheduled.terms.is_unpriced)
+        self.listed_terms(pool).is_unpriced
     }
 
     /// A pool's schedule, unless the pool declares another currency.
@@ -224,6 +241,7 @@ impl Provider {
             self.outlooks.repriced.insert(pool);
             self.changes += 1;
         }
+        self.note_own_prices();
     }
 
     /// If the classes' prices differ, the pool lists the highest of each unit, so that it never looks cheaper than it is.

@@ -2,6 +2,7 @@
 //! cannot lift them directly.
 
 use super::{PlatformLimits, Provider};
+use cpi::resource::MissingPrices;
 use cpi::task::job::JobFeatures;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +20,8 @@ pub struct Restrictions {
     pub closed_servers: ClosedServers,
     /// Pools that decline other regions' tasks, each with the reason.
     pub own_only_pools: BTreeMap<String, String>,
+    /// The prices that each pool's definition lacks. A pool that is not listed lacks none.
+    pub missing_prices: BTreeMap<String, MissingPrices>,
     /// The manual pools, each with the time in ms after which a work order opened now is expected to start its run.
     pub ready_in_ms: BTreeMap<String, u64>,
     /// The job features to which each pool is limited. A pool that is not listed supports none.
@@ -34,6 +37,11 @@ impl Restrictions {
     pub fn extend(&mut self, other: Self) {
         self.closed_pools.extend(other.closed_pools);
         self.own_only_pools.extend(other.own_only_pools);
+        for (pool, missing) in other.missing_prices {
+            let both = self.missing_prices.entry(pool).or_default();
+            both.cores |= missing.cores;
+            both.chips |= missing.chips;
+        }
         self.ready_in_ms.extend(other.ready_in_ms);
         self.job_features.extend(other.job_features);
         self.limits.extend(other.limits);

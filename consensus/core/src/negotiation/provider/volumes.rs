@@ -42,6 +42,9 @@ impl Provider {
         if is_cordoned || self.restrictions.closed_pools.contains(pool) {
             return Err(Reason::new(ReasonCode::PoolCordoned, format!("pool {pool} is cordoned")));
         }
+        if let Some(spec) = self.capacity.specs().find(|spec| spec.name == pool) {
+            self.check_priced(from, spec, None, at).map_err(|refusal| refusal.reason)?;
+        }
         Ok(price)
     }
 

@@ -360,6 +360,11 @@ pub(crate) fn fit(
             format!("{place}/{}/{} is kept for tasks with chips", pool.name, class.name)
         }));
     }
+    if let Some(unit) = region.missing_price(pool, &each) {
+        return Err(refuse(request, Clause::Chips, ReasonCode::PolicyRefused, || {
+            format!("{place}/{} has no {unit} price, which another region's task of this kind needs", pool.name)
+        }));
+    }
     if !class.per_server.fits(&each) {
         return Err(refuse(request, Clause::Shape, ReasonCode::ShapeTooLarge, || {
             let has = in_words_for(&class.per_server, &each);
@@ -374,7 +379,9 @@ pub(crate) fn fit(
     }
     let quantity = way.in_all(&each);
     let price = region.price_for(&pool.name, features, wanted.hour_micro(&quantity));
-    if let Some(budget) = &request.wishes.budget {
+
+    // A free pool fits a budget in any currency.
+    if let Some(budget) = request.wishes.budget.as_ref().filter(|_| price > 0) {
         let cost_micro = u128::from(price) * u128::from(request.need.max_runtime_ms) / 3_600_000;
         if budget.currency != pool.price.currency || cost_micro > u128::from(budget.amount_minor) * 10_000 {
             return Err(refuse(request, Clause::Budget, ReasonCode::BudgetExceeded, || {
@@ -395,7 +402,7 @@ pub(crate) fn fit(
         return Err(refuse(request, Clause::Capacity, ReasonCode::PoolCordoned, || {
             if region.terms(pool).is_some_and(|terms| terms.is_unpriced) {
                 return format!(
-                    "{place}/{} has no valid tariff, and accepts no guests until it has a price",
+                    "{place}/{} has no valid tariff or price, and accepts no guests until it has one",
                     pool.name
                 );
             }

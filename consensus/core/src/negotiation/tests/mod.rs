@@ -32,6 +32,7 @@ mod silence;
 mod sizing;
 mod spot;
 mod starts;
+mod unpriced;
 mod volumes;
 
 use super::*;

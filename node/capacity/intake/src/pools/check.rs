@@ -4,7 +4,7 @@ use crate::Intake;
 use crate::service::conflict;
 use crate::state::State;
 use cpi::dictionary::Dictionary;
-use cpi::resource::{ChipKind, PoolSpec, ServerClass};
+use cpi::resource::{ChipKind, GIB, PoolSpec, ServerClass};
 use node_api::access::Permission;
 use node_api::partners::PartnerState;
 use node_api::pool_definitions::{PoolDefinition, PoolDefinitionView, PoolSource};
@@ -78,6 +78,20 @@ pub(super) fn may_define(
         None => format!("there is no partner {partner:?}"),
     };
     Err(ApiError::field(FieldError::new("partner", message)))
+}
+
+/// Gives scratch storage to each server class that states none, because a task needs some by default. A class keeps what
+/// it had in `old`, and a new one gets as much as it has memory. A plugin reports its own.
+pub(super) fn complete_storage(new: &mut PoolDefinition, old: Option<&PoolDefinition>) {
+    if !matches!(new.backend.as_str(), "local" | "fake" | "manual") {
+        return;
+    }
+
+    for class in new.classes.iter_mut().filter(|class| class.per_server.storage_bytes == 0) {
+        let before = old.and_then(|old| old.classes.iter().find(|before| before.name == class.name));
+        let usual = class.per_server.memory_bytes.max(GIB);
+        class.per_server.storage_bytes = before.map_or(usual, |before| before.per_server.storage_bytes);
+    }
 }
 
 pub(super) fn totals(state: &State) -> Result<(), ApiError> {

@@ -105,7 +105,6 @@ impl Intake {
         let first_rows: BTreeMap<String, usize> = pools.iter().map(|pool| (pool.name.clone(), pool.row)).collect();
         let place = |pool: &str| format!("row {}, pool {pool}", first_rows[pool]);
         let (mut specs, mut definitions, mut problems) = (Vec::new(), BTreeMap::new(), Vec::new());
-        let (mut free, mut diskless) = (0, 0);
         let mut attribute_changes = BTreeMap::new();
         let is_visible = visibility(&before, caller);
         for pool in pools {
@@ -113,11 +112,12 @@ impl Intake {
             let old = before.current_pool(&name).map(|old| &old.definition).filter(|old| is_visible(old));
             let relabelled = old.and_then(|old| import_review::relabelled(&pool.settings, old, &defaults));
             problems.extend(relabelled.map(|message| FieldError::new(place(&name), message)));
-            let Some(new) = definition(pool, old, &defaults) else {
+            let Some(mut new) = definition(pool, old, &defaults) else {
                 problems
                     .push(FieldError::new(place(&name), "has no backend: add the column `backend`, or use --backend"));
                 continue;
             };
+            check::complete_storage(&mut new, old);
             let checked = check::may_define(&before, &configured, caller, &name, &new).and_then(|()| {
                 self.collect_attributes(&mut draft.state, caller, &name, &new, &stated[&name], query.review)
             });
@@ -131,13 +131,6 @@ impl Intake {
                 }
                 Err(error) => problems.push(FieldError::new(place(&name), error.detail)),
             }
-            let price = &new.price;
-            if old.is_none() && price.cpu_core_hour_micro | price.memory_gib_hour_micro | price.chip_hour_micro == 0 {
-                free += 1;
-            }
-            if old.is_none() && new.classes.iter().any(|class| class.per_server.storage_bytes == 0) {
-                diskless += 1;
-            }
             definitions.insert(name, new);
         }
         let invalid = self.problems(&specs).into_iter();
@@ -150,14 +143,8 @@ impl Intake {
             }
         }
         check::refuse(import_review::condensed(problems))?;
-        notes.extend(import_review::free_chips(&definitions));
-        let totals = ImportTotals::of(definitions.values().map(|pool| (&pool.classes[..], &pool.price)));
-        notes.extend(
-            (free > 0).then(|| format!("new pools without a price, which every region may use for free: {free}")),
-        );
-        notes.extend((diskless > 0).then(|| {
-            format!("new pools without storage, which refuse tasks unless they ask for `storage: 0`: {diskless}")
-        }));
+        let prices: Vec<_> = definitions.values().map(|pool| pool.price.list()).collect();
+        let totals = ImportTotals::of(definitions.values().map(|pool| &pool.classes[..]).zip(&prices));
         let origin = Origin { file: query.file_name, ..Origin::new(PoolSource::Import, caller) };
         let handling = Handling { dry_run: query.dry_run, review: query.review, note: None };
         let mut result = self.propose(draft, caller, Proposal { origin, pools: definitions }, handling).await?;
@@ -198,16 +185,16 @@ pub(super) fn definition(pool: Pool, old: Option<&PoolDefinition>, defaults: &De
     if let Some(currency) = settings.currency.or(defaults.currency.clone()) {
         price.currency = currency;
     }
-    price.cpu_core_hour_micro = settings.cpu_core_hour_micro.unwrap_or(price.cpu_core_hour_micro);
-    price.memory_gib_hour_micro = settings.memory_gib_hour_micro.unwrap_or(price.memory_gib_hour_micro);
-    price.chip_hour_micro = settings.chip_hour_micro.unwrap_or(price.chip_hour_micro);
+    price.cpu_core_hour_micro = settings.cpu_core_hour_micro.or(price.cpu_core_hour_micro);
+    price.memory_gib_hour_micro = settings.memory_gib_hour_micro.or(price.memory_gib_hour_micro);
+    price.chip_hour_micro = settings.chip_hour_micro.or(price.chip_hour_micro);
     Some(new)
 }
 
 /// The settings and classes of a pool in words, by label.
 fn describe(pool: &PoolDefinition) -> BTreeMap<String, String> {
     let price = &pool.price;
-    let amount = |micro: u64| (micro > 0).then(|| format!("{} {}", micro as f64 / 1e6, price.currency));
+    let amount = |micro: Option<u64>| Some(format!("{} {}", micro? as f64 / 1e6, price.currency).trim_end().to_owned());
     let settings = [
         ("backend", Some(pool.backend.clone())),
         ("partner", pool.partner.clone()),

@@ -11,7 +11,7 @@ const REPEATS_MAX: usize = 3;
 
 /// A problem if the currency changes while the file leaves a price as it is.
 pub(super) fn relabelled(new: &Settings, old: &PoolDefinition, defaults: &Defaults) -> Option<String> {
-    let (currency, price) = (new.currency.as_ref().or(defaults.currency.as_ref())?, &old.price);
+    let (currency, price) = (new.currency.as_ref().or(defaults.currency.as_ref())?, old.price.list());
     let prices = [
         (new.cpu_core_hour_micro, price.cpu_core_hour_micro),
         (new.memory_gib_hour_micro, price.memory_gib_hour_micro),
@@ -33,18 +33,6 @@ pub(super) fn repeated<'a>(
         .filter(|old| old.definition.classes.iter().any(|class| classes.contains(&class.name)))
         .map(|old| format!("pool {} is not in the file but has its server classes, so they count twice", old.name))
         .collect()
-}
-
-/// A note that names every pool whose chips have no price.
-pub(super) fn free_chips(pools: &BTreeMap<String, PoolDefinition>) -> Option<String> {
-    let free = pools.iter().filter(|(_, pool)| pool.price.chip_hour_micro == 0).filter_map(|(name, pool)| {
-        let models: BTreeSet<&str> =
-            pool.classes.iter().filter_map(|class| Some(&*class.chip.as_ref()?.model)).collect();
-        (!models.is_empty()).then(|| format!("{name} ({})", Vec::from_iter(models).join(", ")))
-    });
-    let free = free.collect::<Vec<_>>().join(", ");
-    (!free.is_empty())
-        .then(|| format!("chips without a price are offered for free, unless a tariff prices them: {free}"))
 }
 
 /// Lists a repeated problem a few times, and counts the rest.

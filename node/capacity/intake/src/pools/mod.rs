@@ -103,7 +103,7 @@ impl Intake {
         Ok(PoolDefinitionView { notes: notes.chain(self.attribute_notes(name)).collect(), ..pool })
     }
 
-    /// Sorts the classes of a definition, and checks that it is valid and that `caller` may replace `revision` with it.
+    /// Completes a definition, and checks that it is valid and that `caller` may replace `revision` with it.
     fn check_definition(
         &self,
         state: &State,
@@ -113,6 +113,7 @@ impl Intake {
         revision: Option<u64>,
     ) -> Result<(), ApiError> {
         definition.classes.sort_by(|a, b| a.name.cmp(&b.name));
+        check::complete_storage(definition, state.current_pool(name).map(|old| &old.definition));
         check::may_define(state, &self.configured_pools(), caller, name, definition)?;
         match (state.current_pool(name), revision) {
             (Some(old), _) if old.definition == *definition => {}

@@ -7,7 +7,7 @@ use adapter_contract::contract::Adapter;
 use adapter_host::{ImageSpec, Launch, PluginState, PluginView, ProgramSpec};
 use conformance::AdapterTests;
 use cpi::ids::ContentDigest;
-use cpi::resource::Firmness;
+use cpi::resource::{Firmness, StatedPrice};
 use node_api::adapters::{
     AdapterDetail, AdapterLog, AdapterTestView, AdapterView, PluginDetail, PluginProcess, RegisterPlugin, SwapPlugin,
     TestPlugin,
@@ -17,6 +17,7 @@ use node_api::problem::{ApiError, Code, FieldError};
 use node_config::PluginSection;
 use node_tasks::negotiation::{HandleError, NegotiationHandle};
 use node_telemetry::spawn::spawn_task;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -182,7 +183,11 @@ impl Adapters {
     }
 
     /// Registers a plugin with its pools.
-    pub async fn register(&self, mut request: RegisterPlugin) -> Result<AdapterDetail, ApiError> {
+    pub async fn register(
+        &self,
+        mut request: RegisterPlugin,
+        prices: BTreeMap<String, StatedPrice>,
+    ) -> Result<AdapterDetail, ApiError> {
         if !request.remote {
             adapter_host::restrict_config(&mut request.config);
         }
@@ -209,7 +214,7 @@ impl Adapters {
             replicas: request.replicas.unwrap_or(1),
             limits: request.limits,
         };
-        let registration = Registration { plugin, pools: request.pools };
+        let registration = Registration { plugin, pools: request.pools, prices };
         let (plugins, negotiation) = (Arc::clone(&self.plugins), self.negotiation.clone());
         to_its_end(async move { Ok(plugins.register(registration, &negotiation).await?) }).await?;
         self.show(&name).await

@@ -195,7 +195,8 @@ impl Additions {
         let program = spawn_blocking(move || installed_program(&config, kind)).await;
         let before = self.plugins.registration(name);
         let mut plugin = plan::plugin(name, request, program.map_err(|error| error.to_string())??, before.as_ref());
-        let discovery = Registration { plugin: plan::for_discovery(&plugin), pools: Vec::new() };
+        let discovery =
+            Registration { plugin: plan::for_discovery(&plugin), pools: Vec::new(), prices: Default::default() };
         let (discovered, notes) = trial.start(&discovery).await?;
         progress.update(|view| (view.step, view.notes) = (AdditionStep::Pools, notes));
         if let Some(class) = plan::class_for_all_clusters(&plugin) {

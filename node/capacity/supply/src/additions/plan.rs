@@ -4,12 +4,12 @@ use super::relay;
 use crate::plugins::{Platform, Plugins, Registration};
 use adapter_host::Limits;
 use cpi::ids::ContentDigest;
-use cpi::resource::{ComputeClass, PoolSpec, PriceList};
+use cpi::resource::{ComputeClass, PoolSpec, PriceList, StatedPrice};
 use node_api::additions::{AddAdapter, PlatformKind, PriceChanges, credential_name};
 use node_api::problem::{ApiError, Code};
 use node_config::{PluginSection, Pool, validate};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 type Config = Map<String, Value>;
@@ -133,15 +133,15 @@ fn pool_name(found: &str, adapter: &str, is_taken: impl Fn(&str) -> bool) -> Str
     if is_taken(&valid(found)) { valid(&format!("{adapter}-{found}")) } else { valid(found) }
 }
 
-fn priced(price: &PriceList, changes: &PriceChanges) -> Result<PriceList, String> {
-    changes.check_currency(price)?;
-    let price = PriceList {
+fn priced(price: &StatedPrice, changes: &PriceChanges) -> Result<StatedPrice, String> {
+    changes.check_currency(&price.list())?;
+    let price = StatedPrice {
         currency: changes.currency.as_ref().unwrap_or(&price.currency).clone(),
-        cpu_core_hour_micro: changes.cpu_core_hour_micro.unwrap_or(price.cpu_core_hour_micro),
-        memory_gib_hour_micro: changes.memory_gib_hour_micro.unwrap_or(price.memory_gib_hour_micro),
-        chip_hour_micro: changes.chip_hour_micro.unwrap_or(price.chip_hour_micro),
+        cpu_core_hour_micro: changes.cpu_core_hour_micro.or(price.cpu_core_hour_micro),
+        memory_gib_hour_micro: changes.memory_gib_hour_micro.or(price.memory_gib_hour_micro),
+        chip_hour_micro: changes.chip_hour_micro.or(price.chip_hour_micro),
     };
-    if price.currency.is_empty() && price != PriceList::default() {
+    if price.currency.is_empty() && price.list() != PriceList::default() {
         return Err("prices need a currency: add --currency".to_owned());
     }
     Ok(price)
@@ -172,7 +172,9 @@ pub(super) fn registration(
     discovered: &[PoolSpec],
 ) -> Result<(Registration, Vec<String>), String> {
     let name = plugin.name.clone();
-    let before = plugins.registration(&name).map(|before| before.pools).unwrap_or_default();
+    let (before, mut prices_before) =
+        plugins.registration(&name).map(|before| (before.pools, before.prices)).unwrap_or_default();
+    let mut prices = BTreeMap::new();
     let mut node = plugins.current_config();
     node.adapters.plugin.retain(|other| other.name != name);
     node.pools.retain(|pool| !before.contains(&pool.spec()));
@@ -213,13 +215,18 @@ pub(super) fn registration(
             carbon_g_per_kwh: None,
             cordoned: false,
         });
-        spec.price = priced(&spec.price, &request.prices)?;
-        if has_chips && spec.price.chip_hour_micro == 0 {
+        let price = priced(&prices_before.remove(&spec.name).unwrap_or_default(), &request.prices)?;
+        let missing = price.missing();
+        let flag =
+            if has_chips { missing.chips.then_some("--chip-price") } else { missing.cores.then_some("--core-price") };
+        if let Some(flag) = flag {
             remarks.push(format!(
-                "pool {} offers its chips for nothing, unless a tariff prices them; set --chip-price",
+                "pool {} has no price, which other regions need where members charge; set --currency and {flag}",
                 spec.name
             ));
         }
+        spec.price = price.list();
+        prices.insert(spec.name.clone(), price);
         pools.push(spec);
     }
     let known = || discovered.iter().map(|pool| pool.name.as_str()).collect::<Vec<_>>().join(", ");
@@ -234,9 +241,6 @@ pub(super) fn registration(
     }
     for lost in before.iter().filter(|old| pools.iter().all(|pool| pool.name != old.name)) {
         remarks.push(format!("pool {} is no longer shared", lost.name));
-    }
-    if pools.iter().any(|pool| pool.price.currency.is_empty()) {
-        remarks.push("the pools are free; set --currency with --core-price, --memory-price or --chip-price".to_owned());
     }
     if request.kind == PlatformKind::Slurm && !partitions.is_empty() {
         plugin.config.insert(PARTITIONS.to_owned(), partitions.clone().into());
@@ -258,7 +262,7 @@ pub(super) fn registration(
     node.pools.extend(pools.iter().cloned().map(Pool::new));
     match validate(&node).first() {
         Some(problem) => Err(problem.message.clone()),
-        None => Ok((Registration { plugin, pools }, remarks)),
+        None => Ok((Registration { plugin, pools, prices }, remarks)),
     }
 }
 
@@ -268,12 +272,13 @@ mod tests {
 
     #[test]
     fn another_currency_needs_each_price_again() {
-        let old = PriceList { currency: "CNY".to_owned(), chip_hour_micro: 28_000_000, ..PriceList::default() };
+        let old =
+            StatedPrice { currency: "CNY".to_owned(), chip_hour_micro: Some(28_000_000), ..StatedPrice::default() };
         let change = |currency: &str, chip_hour_micro| {
             priced(&old, &PriceChanges { currency: Some(currency.to_owned()), chip_hour_micro, ..Default::default() })
         };
         assert!(change("USD", None).unwrap_err().contains("give --chip-price in USD"));
-        assert_eq!(change("USD", Some(4)).unwrap().chip_hour_micro, 4);
+        assert_eq!(change("USD", Some(4)).unwrap().chip_hour_micro, Some(4));
         assert_eq!(change("CNY", None).unwrap(), old);
     }
 }

@@ -72,7 +72,8 @@ impl Plugins {
     pub(crate) fn registration(&self, name: &str) -> Option<Registration> {
         let plugin = lock(&self.config).adapters.plugin.iter().find(|plugin| plugin.name == name).cloned()?;
         let pools = self.configured_pools().into_iter().filter(|pool| pool.backend == name).collect();
-        self.is_registered(name).then_some(Registration { plugin, pools })
+        let prices = self.stated_prices_of(name);
+        self.is_registered(name).then_some(Registration { plugin, pools, prices })
     }
 
     /// A host for trying out a plugin. The negotiator does not know it.

@@ -110,6 +110,7 @@ impl Plugins {
                 access_mode: mode.name().into(),
                 closed_classes: stored.restrictions.closed_classes.get(&pool).cloned().unwrap_or_default(),
                 requires_chips: self.requires_chips(&pool),
+                is_changeable: stored.pools.contains_key(&pool),
                 ..Default::default()
             };
             let limits = seen.limits.get("local").and_then(|pools| pools.get(&pool));

@@ -22,7 +22,7 @@ use consensus_core::negotiation::OwnPool;
 use consensus_store::{Records, StoreError};
 use cpi::dictionary::Dictionary;
 use cpi::resource::{ComputeClass, PoolSpec, ServerClass};
-use node_config::{Config, Pool, validate};
+use node_config::{Config, validate};
 use node_runs::backends::Backends;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -73,6 +73,7 @@ pub struct Plugins {
     pub(super) require_chips: Mutex<(BTreeSet<String>, BTreeSet<String>)>,
     pub(super) software: Mutex<super::software::Settings>,
     pub(super) market: Shared<super::market::Market>,
+    pub(super) price_terms: super::price_terms::PriceTerms,
     pub(super) builtin: Shared<tokio::sync::Mutex<Builtin>>,
     pub(super) manual: OnceLock<Arc<dyn ManualBackend>>,
     pub(super) gateway: Shared<Option<(Arc<RunnerGateway>, Arc<RunnerProgram>)>>,
@@ -151,6 +152,7 @@ impl Plugins {
         };
         let hosts = crate::hosts::HostTable::open(records.clone()).map_err(PluginRowsError::Store)?;
         let market = super::market::Market::open(records.clone()).map_err(PluginRowsError::Store)?;
+        let price_terms = super::price_terms::PriceTerms::new(records.clone());
         let rows = PluginRows::new(records);
         let added_gateway = super::added_gateway::reopen(config, &rows).await?;
         if let Some(added) = &added_gateway {
@@ -161,8 +163,8 @@ impl Plugins {
         for registration in super::added::registrations(&config, &rows)? {
             let name = registration.plugin.name.clone();
             let mut with = config.clone();
+            with.pools.extend(registration.config_pools());
             with.adapters.plugin.push(registration.plugin);
-            with.pools.extend(registration.pools.into_iter().map(Pool::new));
             match validate(&with).first() {
                 None => config = with,
                 // The configuration has changed since the plugin was registered.
@@ -216,6 +218,7 @@ impl Plugins {
             require_chips: Mutex::new((require_chips, BTreeSet::new())),
             software: Mutex::default(),
             market: Shared::new(market),
+            price_terms,
             sending: tokio::sync::Mutex::default(),
             registering: tokio::sync::Mutex::default(),
             registered: Notify::new(),

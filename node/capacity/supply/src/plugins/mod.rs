@@ -12,6 +12,7 @@
 //! - `observed` derives the classes that a pool offers from the servers that its plugin lists.
 //! - `discovery` exposes what plugins report, for comparison with what was declared.
 //! - `market` stores spot terms, and series of prices and carbon intensity.
+//! - `price_terms` finds the prices that pools lack, and stores what decides whether guests are then declined.
 //! - `platform` reads a backend's servers, and `others` computes how much of them other users occupy.
 
 mod added;
@@ -30,6 +31,7 @@ mod market;
 mod observed;
 mod others;
 mod platform;
+mod price_terms;
 mod registering;
 mod rows;
 mod runner_program;

@@ -5,7 +5,7 @@ use super::rows::{Registration, Swapped};
 use super::settings::spec_of;
 use adapter_host::AddPluginError;
 use consensus_store::StoreError;
-use node_config::{ConfigProblem, Pool, validate};
+use node_config::{ConfigProblem, validate};
 use node_tasks::negotiation::NegotiationHandle;
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ impl Plugins {
         let mut with = lock(&self.config).clone();
         let name = registration.plugin.name.clone();
         with.adapters.plugin.push(registration.plugin.clone());
-        with.pools.extend(registration.pools.iter().cloned().map(Pool::new));
+        with.pools.extend(registration.config_pools());
         let mut problems = validate(&with);
         for (at, pool) in registration.pools.iter().enumerate() {
             if pool.backend != name {

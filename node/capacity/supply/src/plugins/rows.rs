@@ -2,10 +2,11 @@
 
 use adapter_host::{Launch, Versions};
 use consensus_store::{RecordBatch, Records, StoreError};
-use cpi::resource::PoolSpec;
-use node_config::PluginSection;
+use cpi::resource::{PoolSpec, StatedPrice};
+use node_config::{PluginSection, Pool};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 const PLUGINS: Table<String, Registration> = Table::versioned::<1>(tables::PLUGINS);
 const SWAPPED: Table<String, Swapped> = Table::versioned::<1>(tables::PLUGIN_VERSIONS);
@@ -19,6 +20,20 @@ pub struct Registration {
     /// Its pools; each names it in `backend`.
     #[serde(default)]
     pub pools: Vec<PoolSpec>,
+    /// The prices of its pools as the operator has stated them. A pool that is not listed states all of its own.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub prices: BTreeMap<String, StatedPrice>,
+}
+
+impl Registration {
+    /// Its pools as entries of the configuration.
+    pub(crate) fn config_pools(&self) -> Vec<Pool> {
+        let entry = |spec: &PoolSpec| {
+            let price = self.prices.get(&spec.name).cloned().unwrap_or_else(|| spec.price.clone().into());
+            Pool { price, ..Pool::new(spec.clone()) }
+        };
+        self.pools.iter().map(entry).collect()
+    }
 }
 
 /// A plugin that runs a different version than its configuration entry specifies.

@@ -6,7 +6,7 @@ use super::registering::RegisterError;
 use adapter_builtin::local::OpenLocalError;
 use adapter_host::SwapError;
 use consensus_core::negotiation::Restrictions;
-use cpi::resource::{PoolSpec, PriceList};
+use cpi::resource::{PoolSpec, PriceList, StatedPrice};
 use cpi::task::job::JobFeatures;
 use node_api::collection::ClassField;
 use node_api::hosts::NODE_HOST;
@@ -21,6 +21,8 @@ use std::sync::Arc;
 pub struct StoredPools {
     /// The pools by name.
     pub pools: BTreeMap<String, PoolSpec>,
+    /// Their prices as the operator has stated them.
+    pub prices: BTreeMap<String, StatedPrice>,
     /// The pools and classes that accept no new work.
     pub restrictions: Restrictions,
     /// The partner of each pool that has one.
@@ -134,6 +136,9 @@ impl Plugins {
         let networks = self.stated_networks(&stored);
         for pool in &mut after.pools {
             pool.network = networks.get(&pool.name).copied().or(pool.network);
+            if let Some(price) = stored.prices.get(&pool.name) {
+                pool.price.clone_from(price);
+            }
         }
         let mut restarted = Vec::new();
         let mut applied = self.restart_plugins(&before, &after, &mut restarted).await;
@@ -239,6 +244,7 @@ impl Plugins {
             job_features.entry(pool.name.clone()).and_modify(|all| *all = all.without(shared).with(offered));
         }
         let mut stored = self.stored().restrictions.clone();
+        stored.missing_prices = self.price_terms.missing(&config.pools);
         if self.workers.hosts.is_closed(NODE_HOST) {
             stored.closed_pools.extend(self.backends.pools_of("local"));
         }

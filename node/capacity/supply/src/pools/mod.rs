@@ -7,7 +7,7 @@ mod prices;
 pub mod watch;
 
 pub use facts::{PoolFacts, RegionFacts};
-pub use prices::price_warnings;
+pub use prices::{how_to_price, is_given_away, price_warnings};
 
 use crate::plugins::Plugins;
 use consensus_core::negotiation::{Input, LeasePhase, Signal};

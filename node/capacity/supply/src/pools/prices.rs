@@ -4,7 +4,7 @@ use super::{PoolError, PoolService};
 use consensus_base::time::Timestamp;
 use consensus_core::catalogue::PoolTerms;
 use consensus_core::negotiation::{ClassPrice, Negotiator};
-use cpi::resource::{PoolSpec, Quantity};
+use cpi::resource::{PoolSpec, Quantity, ServerClass};
 use node_api::pools::PoolView;
 use node_api::prices::{PriceProblem, PriceWarning, PricedPool};
 use node_api::time::{now, rfc3339};
@@ -33,30 +33,75 @@ pub fn price_warnings(machine: &Negotiator, pool: &PoolSpec, now: Timestamp) -> 
         }
         None => {}
     }
-    // The classes with chips on which a part of a server costs nothing.
-    let free = |part: fn(Quantity) -> Quantity| {
-        let classes = pool.classes.iter().filter(|class| {
-            let price = terms.class_prices.get(class.name.as_str()).copied().unwrap_or(ClassPrice::from(&pool.price));
-            class.per_server.chip_milli > 0 && price.hour_micro(&class.per_server, &part(class.per_server)) == 0
-        });
-        let names: Vec<_> = classes.map(|class| class.name.as_str()).take(10).collect();
-        (!names.is_empty()).then(|| names.join(", "))
+
+    let has_plain_servers = pool.classes.iter().any(|class| class.per_server.chip_milli == 0);
+    let has_chips = pool.classes.iter().any(|class| class.per_server.chip_milli > 0);
+    let declined = if terms.is_unpriced {
+        Some(("no price", "guests"))
+    } else if terms.missing_prices.chips && has_chips {
+        Some(("no chip price", "guests' tasks with chips"))
+    } else if terms.missing_prices.cores && has_plain_servers {
+        Some(("no core price", "guests' tasks without chips"))
+    } else {
+        None
     };
-    if let Some(classes) = free(|server| Quantity { chip_milli: server.chip_milli, ..Quantity::default() }) {
+    if let Some((lack, work)) = declined {
+        let summary = format!("pool {name} has {lack} and members charge, so it declines {work}");
+        warnings.push(PriceWarning::new(PriceProblem::Unpriced, summary, &how_to_price(machine, pool)));
+        return warnings;
+    }
+
+    let free = pool.classes.iter().filter(|class| {
+        let chips = Quantity { chip_milli: class.per_server.chip_milli, ..Quantity::default() };
+        chips.chip_milli > 0 && is_free(pool, &terms, class, &chips)
+    });
+    let classes = free.map(|class| class.name.as_str()).take(10).collect::<Vec<_>>().join(", ");
+    if !classes.is_empty() {
         let summary = format!("pool {name} offers its chips for nothing (server class {classes})");
         let next_step =
             "if that is not intended, give the pool a chip price, or set a tariff with `causeway tariff set`";
         warnings.push(PriceWarning::new(PriceProblem::FreeChips, summary, next_step));
-    } else if !terms.requires_chips
-        && let Some(classes) = free(|server| Quantity { chip_milli: 0, storage_bytes: 0, ..server })
-    {
-        let summary = format!(
-            "in pool {name}, tasks without chips can occupy servers with chips for nothing (server class {classes})"
-        );
-        let next_step = "price its cores, or keep such tasks off with `pool change --require-chips` or `require_chips` in the configuration";
-        warnings.push(PriceWarning::new(PriceProblem::FreeCores, summary, next_step));
     }
     warnings
+}
+
+/// Whether `part` of a server costs nothing at the listed prices.
+fn is_free(pool: &PoolSpec, terms: &PoolTerms, class: &ServerClass, part: &Quantity) -> bool {
+    let price = terms.class_prices.get(class.name.as_str()).copied().unwrap_or(ClassPrice::from(&pool.price));
+    price.hour_micro(&class.per_server, part) == 0
+}
+
+/// Whether guests can use a pool's chips, or its cores and memory, for nothing, and no tariff says so.
+pub fn is_given_away(machine: &Negotiator, pool: &PoolSpec, now: Timestamp) -> bool {
+    let terms = machine.provider().terms(&pool.name);
+    if terms.is_unpriced || machine.provider().has_tariff_at(&pool.name, now) {
+        return false;
+    }
+
+    pool.classes.iter().any(|class| {
+        let chips = Quantity { chip_milli: class.per_server.chip_milli, ..Quantity::default() };
+        let rest = Quantity { chip_milli: 0, storage_bytes: 0, ..class.per_server };
+        let has_chips = chips.chip_milli > 0;
+        let is_kept_for_chips = has_chips && terms.requires_chips;
+
+        (has_chips && is_free(pool, &terms, class, &chips))
+            || (!is_kept_for_chips && is_free(pool, &terms, class, &rest))
+    })
+}
+
+/// The command that prices one of this region's pools.
+pub fn how_to_price(machine: &Negotiator, pool: &PoolSpec) -> String {
+    let name = &pool.name;
+    if !machine.provider().is_changeable(name) {
+        return format!("run `causeway tariff set FILE` with a tariff for pool {name}; a price of 0 gives it away");
+    }
+
+    let currency = if pool.price.currency.is_empty() { "CODE" } else { pool.price.currency.as_str() };
+    let has_chips = pool.classes.iter().any(|class| class.per_server.chip_milli > 0);
+    let chips = if has_chips { " --chip-price PRICE" } else { "" };
+    format!(
+        "run `causeway pool change {name} --currency {currency} --core-price PRICE{chips}`; a price of 0 gives it away"
+    )
 }
 
 fn with_terms(pool: PoolView, terms: &PoolTerms) -> PricedPool {

@@ -4,6 +4,7 @@ use crate::adapters::Adapters;
 use crate::plugins::Plugins;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
+use cpi::resource::StatedPrice;
 use node_api::adapters::{
     AdapterDetail, AdapterLog, AdapterTestView, AdapterView, RegisterPlugin, SwapPlugin, TestPlugin,
 };
@@ -19,6 +20,7 @@ use node_tasks::negotiation::NegotiationHandle;
 use node_telemetry::metrics::{Metrics, Outcome};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::IntoParams;
 
@@ -92,9 +94,20 @@ pub async fn register(
     super::chip_names::move_to_config(&mut body)?;
     super::chip_names::refuse_mistyped(&body)?;
     let Json(request) = Json::<RegisterPlugin>::from_value(&body)?;
+    let prices = stated_prices(&body);
     let (adapters, body) = (state.service::<Arc<Adapters>>()?, json!(request));
-    let register = || adapters.register(request);
+    let register = || adapters.register(request, prices);
     answer_once(state.repeats(), &headers, "register-plugin", &body, StatusCode::CREATED, register).await
+}
+
+/// The prices in a valid registration, by pool. Unlike its parsed pools, they show which are absent.
+fn stated_prices(registration: &Value) -> BTreeMap<String, StatedPrice> {
+    let pools = registration["pools"].as_array().into_iter().flatten();
+    let prices = pools.map(|pool| {
+        let name = pool["name"].as_str().unwrap_or_default().to_owned();
+        (name, serde_json::from_value(pool["price"].clone()).unwrap_or_default())
+    });
+    prices.collect()
 }
 
 async fn cordon(state: &AppState, pools: &[String], is_cordoned: bool) -> Result<(), ApiError> {

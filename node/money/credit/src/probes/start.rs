@@ -215,6 +215,9 @@ impl Credit {
                 target.path()
             )));
         }
+        if let Some(unit) = terms.missing_prices.for_size(&size) {
+            return Err(conflict(format!("cannot probe {}: it has no {unit} price", target.path())));
+        }
         let class_price = terms.class_prices.get(&pin.class).copied().unwrap_or(ClassPrice::from(price));
         let price_hour_micro = class_price.hour_micro(&target.class.per_server, &size);
         let cost_micro = price_hour_micro.saturating_mul(runtime_s).div_ceil(3600);

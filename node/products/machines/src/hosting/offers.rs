@@ -104,6 +104,7 @@ impl<'a> Candidate<'a> {
         }
 
         provider.check_machine(self.buyer, self.names(), &size, now())?;
+        provider.check_machine_priced(self.buyer, pool, &size, now())?;
         self.check_room(&size)?;
         let image = terms::image(self.terms, pool, image, is_guest)?;
         let price = self.price(size);

@@ -42,7 +42,7 @@ impl Driver {
     }
 
     pub(super) fn pools(&self) -> PoolSnapshot {
-        let (digest, provider) = (self.machine.digest(0, 0), self.machine.provider());
+        let (digest, provider) = (self.machine.own_digest(), self.machine.provider());
         let own = digest.pools.into_iter().zip(provider.capacity().specs()).enumerate();
         let own = own.map(|(index, (pool, spec))| PoolState {
             member: self.me,

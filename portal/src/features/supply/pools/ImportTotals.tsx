@@ -12,7 +12,7 @@ const t = texts({
   about: ['Compare them with what you own before you import.', '导入前请与实际拥有的资源核对。'],
   hour: ['All servers, per hour', '全部服务器每小时'],
   each: [(price: string) => `${price} per chip-hour`, (price: string) => `每卡时 ${price}`],
-  free: ['free of charge', '免费'],
+  free: ['no price, or 0', '未定价或为 0'],
 });
 
 export function ImportTotals({ totals }: { totals: Schema['ImportTotals'] }): ReactNode {

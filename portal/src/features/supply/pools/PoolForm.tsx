@@ -86,8 +86,7 @@ function Fields({ schema, row, locked }: { schema: FormSchema; row?: number; loc
       {schema['x-order']?.map((name) => {
         const field = schema.properties?.[name];
         if (!field || field.items) return null;
-        // Without storage, a pool would refuse every task that keeps the default scratch space.
-        const needed = name === 'backend' || name === 'storage' || schema.required?.includes(name);
+        const needed = name === 'backend' || schema.required?.includes(name);
         return (
           <Form.Item
             key={name}

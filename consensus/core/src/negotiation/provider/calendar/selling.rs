@@ -98,6 +98,7 @@ impl Provider {
         if buyer != self.me && (is_own_only || self.unpriced_from(pool, from).is_some_and(|at| at < until)) {
             return refuse(format!("pool {} accepts no guests, or has no price for that time", pool.name));
         }
+        self.check_priced(buyer, pool, Some(&class.per_server), from).map_err(|refusal| refusal.reason)?;
         if self.is_closed(place) || self.excluded_pools.contains_key(&pool.name) {
             return Err(Reason::new(ReasonCode::PoolCordoned, pool.name.clone()));
         }

@@ -40,7 +40,7 @@ pub struct Options {
     /// --advertise.
     #[arg(long, value_name = "IP:PORT")]
     pub(super) listen: Option<SocketAddr>,
-    /// The currency of the prices, such as CNY. Without prices, the pools are free.
+    /// The currency of the prices, such as CNY. Where members charge, a pool without prices takes no guests.
     #[arg(long, value_name = "CODE", value_parser = node_import::values::currency)]
     pub(super) currency: Option<String>,
     /// Price per core-hour.
