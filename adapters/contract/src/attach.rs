@@ -41,7 +41,8 @@ pub enum Target {
     },
     /// Raises the run's time limit. The backend itself handles it, or refuses it as unsupported. The stream carries nothing.
     TimeLimit {
-        /// The new limit, from the start of the command.
+        /// The new limit, from the start of the command. A plugin whose jobs have a runner gets the limit of the whole
+        /// job instead, with the margins for its transfers and the ticket's `linger_ms`.
         limit_ms: u64,
     },
 }

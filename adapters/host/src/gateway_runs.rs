@@ -21,6 +21,12 @@ use tokio::sync::mpsc;
 /// platform.
 const RUNNER_ENDS_WITHIN: Duration = Duration::from_secs(5);
 
+/// The time that a job needs after its command's limit, to stop and to send its files.
+pub(crate) fn ending_ms(gateway: &RunnerGateway, request: &RunRequest, options: &RunOptions) -> u64 {
+    let stopping_ms = options.grace_ms.unwrap_or(0).saturating_add(gateway.finishing_ms(options));
+    stopping_ms.saturating_add(sending_ms(request.need.storage_bytes))
+}
+
 impl PluginAdapter {
     /// The gateway's view of a run, if it has the run.
     pub(super) fn gateway_view(&self, key: &RunKey) -> Option<(Arc<RunnerGateway>, GatewayView)> {
@@ -83,8 +89,7 @@ impl PluginAdapter {
             return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
         };
         let saves_checkpoints = options.checkpoint.is_some();
-        let extra_ms = options.grace_ms.unwrap_or(0).saturating_add(gateway.finishing_ms(&options));
-        let extra_ms = extra_ms.saturating_add(sending_ms(request.need.storage_bytes));
+        let extra_ms = ending_ms(&gateway, &request, &options);
         by_runner::accept(&gateway, &self.unit.spec().name, &request, options).await?;
         let (_, view) =
             self.gateway_view(&key).ok_or_else(|| AdapterError::passing(ReasonCode::Fenced, "the run was removed"))?;

@@ -36,7 +36,7 @@ impl Buyer {
         book.load((run, Side::Buyer))?;
         if book.purchase(run).is_none_or(|purchase| purchase.award.is_none()) {
             self.award(book, run, award)?;
-        } else if task.is_running && book.purchase(run).is_some_and(|purchase| purchase.started_at.is_some()) {
+        } else if task.is_running {
             Self::follow_time_limit(book, run)?;
         }
         // This also reopens a run that this node gave up while a custodian kept it.

@@ -138,7 +138,7 @@ const SHORT_LIVED_SPAWNS: &str = "
     capacity/intake/src/disputes/mod.rs:1 capacity/intake/src/service.rs:1 base/mesh/src/bulk/mod.rs:1 base/mesh/src/inbound.rs:2 base/mesh/src/join.rs:1
     base/mesh/src/link.rs:2 base/mesh/src/ping.rs:1 base/mesh/src/core.rs:1 base/mesh/src/tunnel.rs:1 capacity/orders/src/service.rs:1 workloads/runs/src/activity.rs:1 workloads/runs/src/custodians.rs:2
     workloads/runs/src/events.rs:1 workloads/runs/src/ending.rs:2 workloads/runs/src/housekeeping.rs:6 workloads/runs/src/resupply.rs:1
-    products/streams/src/apps/links.rs:1 products/streams/src/routes/app_proxy.rs:2 products/datasets/src/settings.rs:1
+    products/streams/src/apps/links.rs:1 products/streams/src/routes/extend.rs:1 products/streams/src/routes/app_proxy.rs:2 products/datasets/src/settings.rs:1
     operations/scheduling/src/service.rs:1 capacity/supply/src/adapters/conformance.rs:1 capacity/supply/src/adapters/mod.rs:1
     capacity/supply/src/hosts/driver.rs:1 base/telemetry/src/spawn.rs:1 capacity/supply/src/workers/gang/driver.rs:1
     workloads/runs/src/images.rs:1 workloads/runs/src/renewal.rs:2 workloads/runs/src/starting.rs:3 workloads/runs/src/stall/mod.rs:1

@@ -8,6 +8,7 @@ use super::monitor::Monitor;
 use super::names::Names;
 use super::nova::NovaServer;
 use super::runs::RunCache;
+use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunStatus,
@@ -213,6 +214,19 @@ impl Adapter for SharedAdapter {
     ) -> Result<LogChunk, AdapterError> {
         self.cloud.take_credential();
         self.read_log(key, stream, offset, bytes_max).await
+    }
+
+    async fn attach(&self, key: RunKey, _: u32, target: Target) -> Result<RunStream, AttachError> {
+        self.cloud.take_credential();
+        let Target::TimeLimit { limit_ms } = target else { return Err(AttachError::unsupported()) };
+
+        // Without a runner, the limit is part of the server's script.
+        if self.cloud.config.runner.is_none() {
+            return Err(AttachError::unsupported());
+        }
+
+        self.raise_limit(key, limit_ms).await?;
+        Ok(Box::new(tokio::io::empty()))
     }
 
     async fn renew(&self, key: RunKey, _ttl_ms: u64) -> Result<(), AdapterError> {

@@ -9,6 +9,7 @@ use super::machine::{
 use super::soap::{CallError, Soap};
 use super::xml::printable;
 use crate::southbound::{Probe, parse_tag, tag_of};
+use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_contract::chips::ChipCatalog;
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
@@ -336,6 +337,12 @@ impl Adapter for VmwareAdapter {
 
     async fn logs(&self, _: RunKey, _: LogStream, _: u64, _: usize) -> Result<LogChunk, AdapterError> {
         Err(AdapterError::unsupported("serve logs: runs report to the node's runner gateway"))
+    }
+
+    async fn attach(&self, key: RunKey, _: u32, target: Target) -> Result<RunStream, AttachError> {
+        let Target::TimeLimit { limit_ms } = target else { return Err(AttachError::unsupported()) };
+        self.raise_limit(key, limit_ms).await?;
+        Ok(Box::new(tokio::io::empty()))
     }
 
     async fn renew(&self, _: RunKey, _: u64) -> Result<(), AdapterError> {

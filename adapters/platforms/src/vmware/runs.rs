@@ -4,6 +4,7 @@ use super::adapter::{VmwareAdapter, now_ms};
 use super::machine::{CUSTOMIZATION, LIMIT, MADE, Machine, STOP};
 use super::vim::extra;
 use crate::southbound::tag_of;
+use adapter_contract::attach::{AttachError, Refusal};
 use adapter_contract::contract::{Adapter as _, AdapterError, RunEvent, RunKey, RunState, RunStatus, without_program};
 use cpi::reason::{Reason, ReasonCode};
 use std::collections::BTreeMap;
@@ -31,6 +32,20 @@ impl VmwareAdapter {
             self.reconfigure(&machine.id, &extra([(STOP, code.code())]), self.deadline()).await?;
         }
         self.power_off(machine).await
+    }
+
+    /// Raises the limit after which a run's machine is switched off. Idempotent.
+    pub(super) async fn raise_limit(&self, key: RunKey, limit_ms: u64) -> Result<(), AttachError> {
+        let tag = tag_of(key);
+        let _guard = self.lock_tag(&tag).await;
+        let machine = self.find(&tag).await?.filter(|machine| machine.on && !machine.extra.contains_key(STOP));
+        let machine = machine.ok_or_else(|| Refusal::NotRunning.because("the run has ended"))?;
+
+        if limit_ms > machine.mark(LIMIT) {
+            let limit = limit_ms.to_string();
+            self.reconfigure(&machine.id, &extra([(LIMIT, limit.as_str())]), self.deadline()).await?;
+        }
+        Ok(())
     }
 
     /// Why a machine must be stopped: its time limit has passed, or customisation failed and left the runner without a

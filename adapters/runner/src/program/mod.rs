@@ -20,6 +20,7 @@ mod relay;
 mod shared;
 mod spool;
 mod store;
+mod time_limit;
 mod transfers;
 mod tunnel;
 mod volumes;
@@ -88,6 +89,7 @@ struct Setting {
     /// The latest connection to the gateway.
     channel: RefCell<Option<tonic::transport::Channel>>,
     store: std::sync::Arc<store::GatewayStore>,
+    raised_limit: std::sync::Arc<time_limit::RaisedLimit>,
     /// Serves streams into the run, once the command has started.
     entry: std::sync::Arc<std::sync::OnceLock<std::sync::Arc<adapter_entry::Entry>>>,
 }
@@ -175,6 +177,7 @@ fn setting() -> Result<Setting, String> {
     let urls = std::iter::once(url.as_str()).chain(others.split_whitespace()).map(str::to_owned).collect();
     let token = need(TOKEN_VARIABLE)?;
     Ok(Setting {
+        raised_limit: std::sync::Arc::default(),
         store: store::GatewayStore::new(run.clone(), rank.unwrap_or(0), token.clone()),
         url,
         nodes: RefCell::new(KnownNodes::new(urls)),

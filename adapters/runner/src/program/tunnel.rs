@@ -2,7 +2,7 @@
 
 use super::Setting;
 use crate::tunnels::{RANK_KEY, RUN_KEY};
-use adapter_contract::attach::{Refusal, Target};
+use adapter_contract::attach::{Refusal, RunStream, Target};
 use adapter_protocol::wire::proto::tunnel_client::TunnelClient;
 use adapter_protocol::wire::tunnel;
 use std::sync::Arc;
@@ -19,9 +19,18 @@ pub(super) async fn serve(setting: &Setting, channel: Channel) -> Option<JoinSet
     metadata.insert(RANK_KEY, setting.rank.unwrap_or(0).to_string().parse().ok()?);
     let connection = tunnel::dial(TunnelClient::new(channel), metadata).await.ok()?;
     let (started, mut task) = (Arc::clone(&setting.entry), JoinSet::new());
+    let raised_limit = Arc::clone(&setting.raised_limit);
     task.spawn(adapter_stream::serve(connection, move |target: Target| {
         let entry = started.get().cloned();
+        let raised_limit = Arc::clone(&raised_limit);
         async move {
+            if let Target::TimeLimit { limit_ms } = target {
+                return match raised_limit.raise(limit_ms) {
+                    true => Ok(Box::new(tokio::io::empty()) as RunStream),
+                    false => Err(Refusal::NotRunning.because("the run has reached its time limit")),
+                };
+            }
+
             match (entry, super::own_network::holder()) {
                 (Some(_), Some(holder)) => holder.open(&target).await,
                 (Some(entry), None) => entry.open(target).await,

@@ -9,8 +9,11 @@ use super::ceiling::Ceiling;
 use super::charging::{ChargedRun, ChargingTerms};
 use super::continuation::RunHistory;
 use super::external::Pin;
+use super::grant::Grant;
+use super::need::Need;
 use super::origin::fallback::Fallback;
 use super::outage::PlannedStop;
+use super::progress::RunProgress;
 use super::recovery::LeasePlacement;
 use super::spot::{SpotHistory, SpotTerms};
 use crate::admission::RunProfile;
@@ -52,6 +55,9 @@ pub struct TaskFacts {
     /// Its quote with all raises, and why that is too low, once either differs from its admission record.
     #[serde(skip_serializing_if = "is_default")]
     pub ceiling: Option<Ceiling>,
+    /// What it may still spend without its origin, if anything limits that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub grant: Option<Grant>,
     /// The servers and chips of its latest lease, from which a restored provider rebuilds that lease.
     #[serde(skip_serializing_if = "is_default")]
     pub lease_placement: Option<LeasePlacement>,
@@ -73,6 +79,9 @@ pub struct TaskFacts {
     /// How many runs it had had when it fell back.
     #[serde(skip_serializing_if = "is_default")]
     pub fallback_after_runs: Option<u32>,
+    /// Its `max_runtime` in ms, if that was extended. Later runs get it too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub extended_ms: Option<u64>,
     /// Its last run whose time limit was raised, and that limit in ms.
     #[serde(skip_serializing_if = "is_default")]
     pub raised_limit: Option<(Fence, u64)>,
@@ -89,6 +98,11 @@ impl TaskFacts {
             _ if self.spot.last_preempted == Some(fence) => Cause::Preemption,
             _ => Cause::Other,
         }
+    }
+
+    /// The `max_runtime` in ms of a task that was admitted with `need`.
+    pub fn max_runtime_ms(&self, need: &Need) -> u64 {
+        self.extended_ms.unwrap_or(need.max_runtime_ms)
     }
 
     /// The time limit of the run `fence` in ms, if that was raised.
@@ -141,12 +155,18 @@ pub struct LeaseFacts {
     /// Its run's raised time limit, in ms.
     #[serde(skip_serializing_if = "is_default")]
     pub limit_ms: Option<u64>,
+    /// When its holder last changed the time for which the run may work, and that time in ms.
+    #[serde(skip_serializing_if = "is_default")]
+    pub funded: Option<(Timestamp, u64)>,
     /// Whether its capacity is lent to other tasks while its files are fetched.
     #[serde(skip_serializing_if = "is_default")]
     pub is_lent: bool,
     /// The number of the task's latest checkpoint before this run.
     #[serde(skip_serializing_if = "is_default")]
     pub checkpoint_base: u64,
+    /// When its run began and last saved, and how long it has been silent.
+    #[serde(skip_serializing_if = "is_default")]
+    pub progress: RunProgress,
     /// Set once the run has been frozen under a valid lease: whether it is frozen now.
     #[serde(skip_serializing_if = "is_default")]
     pub frozen_locally: Option<bool>,

@@ -5,6 +5,7 @@ use super::ceiling::CeilingChange;
 use super::continuation::KeptServers;
 use super::message::Attempt;
 use super::negotiator::Negotiator;
+use super::origin::extending::TimeExtension;
 use super::outage::PlannedStop;
 use super::planned_stop::StopNoted;
 use super::queueing::Called;
@@ -29,12 +30,22 @@ pub enum Notice {
     ReleaseServers(Attempt),
     /// The work that waits for its best start at the sender, without and with chips.
     DeferredWork([u64; 2]),
-    /// Provider to holder: a run has stopped logging and saving or, without a warning, has continued.
-    Stall { run: Attempt, warning: Option<String> },
+    /// Provider to holder: a run has stopped logging and saving or, without a warning, has continued. `timeout_ms` is the
+    /// timeout that has been learned from it, or 0.
+    Stall {
+        run: Attempt,
+        warning: Option<String>,
+        #[serde(default)]
+        timeout_ms: u64,
+    },
     /// Provider to holder: the buyer's money for a run is running out or, without a warning, no longer is.
     Funds { run: Attempt, warning: Option<String> },
+    /// Holder to provider: the run may work for this much longer. Each renewal repeats or withdraws it.
+    Funded { run: Attempt, funded_ms: u64 },
     /// A task's origin to the custodian that holds it.
     Ceiling { task: TaskId, change: CeilingChange },
+    /// A task's origin to the custodian that holds it.
+    Extend { task: TaskId, extension: TimeExtension },
 }
 
 impl Negotiator {
@@ -49,9 +60,13 @@ impl Negotiator {
             Notice::KeepServers(kept) => provider.renew_kept(now, from, kept),
             Notice::ReleaseServers(run) => provider.release_kept(from, run),
             Notice::DeferredWork(backlog) => origin.note_backlog(now, from, backlog),
-            Notice::Stall { run, warning } => origin.warn_of_stall(now, from, run, warning, out),
+            Notice::Stall { run, warning, timeout_ms } => {
+                origin.warn_of_stall(now, from, run, warning, timeout_ms, out)
+            }
             Notice::Funds { run, warning } => origin.warn_of_funds(now, Some(from), run, warning, out),
+            Notice::Funded { run, funded_ms } => provider.fund(now, from, run, Some(funded_ms), out),
             Notice::Ceiling { task, change } => origin.change_ceiling(now, from, task, change, out),
+            Notice::Extend { task, extension } => origin.extend(now, from, task, extension, out),
         }
         self.settle(now);
     }

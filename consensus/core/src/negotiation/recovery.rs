@@ -235,6 +235,7 @@ impl TaskCopy {
             facts: LeaseFacts {
                 profile: self.profile(),
                 charging: self.charged_run().map(|run| run.terms),
+                limit_ms: custody.facts.raised_limit_ms(binding.fence).or(custody.facts.extended_ms),
                 ..LeaseFacts::default()
             },
         })

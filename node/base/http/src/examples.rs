@@ -156,11 +156,14 @@ pub fn request(operation: &str) -> Option<Value> {
             json!({ "from": "2026-01-31T09:30:00+08:00", "until": "2026-01-31T14:00:00+08:00", "note": "storage outage" })
         }
         "approvals_set_threshold" => json!({ "above_micro": 900_000_000_000_u64 }),
-        "estimates_task" => task,
-        "estimates_service" => return request("services_put"),
-        "estimates_workspace" => return request("workspaces_create"),
+        "estimates_task" | "quotes_quote_task" => task,
+        "estimates_service" | "quotes_quote_service" => return request("services_put"),
+        "estimates_workspace" | "quotes_quote_workspace" => return request("workspaces_create"),
         "estimates_volume" => return request("volumes_create"),
-        "estimates_booking" => return request("bookings_create"),
+        "estimates_booking" | "quotes_quote_booking" => return request("bookings_create"),
+        "quotes_quote_machine" => return request("machines_create"),
+        "quotes_quote_workspace_start" => return request("workspaces_start"),
+        "quotes_quote_workspace_extension" => return request("workspaces_extend"),
         "budgets_set" => json!({ "limit_micro": 5_000_000_000_u64, "hard": true }),
         "prepaid_limit" => {
             json!({ "project": "default", "currency": "CNY", "credit_limit_micro": 900_000_000_000_u64 })
@@ -252,6 +255,7 @@ pub fn request(operation: &str) -> Option<Value> {
         "scheduling_set" => json!({ "revision": 0, "policy": policy }),
         "scheduling_preview" => json!({ "policy": policy }),
         "scheduling_reset" => json!({ "revision": 1 }),
+        "tasks_extend" | "tasks_quote_extension" => json!({ "max_runtime_s": 172_800 }),
         "tasks_raise" => json!({ "to": { "currency": "CNY", "total_micro": 250_000_000 } }),
         "tasks_validate" => json!({ "text": "name: hello\ncommand: [echo, hello]\n" }),
         "sessions_create_link" => json!({ "ttl_s": 300 }),

@@ -35,12 +35,21 @@ const POSTED_READS: &[&str] = &[
     "/v1/identifiers:encode",
     "/v1/tasks:validate",
     "/v1/tasks:estimate",
+    "/v1/tasks/{id}/extend:quote",
     "/v1/bookings:estimate",
     "/v1/services:estimate",
     "/v1/datasets/{dataset}/versions:estimate",
     "/v1/volumes:estimate",
     "/v1/volumes/{volume}/snapshots:estimate",
     "/v1/workspaces:estimate",
+    "/v1/tasks:quote",
+    "/v1/tasks/{id}/retry:quote",
+    "/v1/workspaces:quote",
+    "/v1/workspaces/{workspace}/start:quote",
+    "/v1/workspaces/{workspace}/extend:quote",
+    "/v1/services:quote",
+    "/v1/machines:quote",
+    "/v1/bookings:quote",
     "/v1/artifacts:missing",
     "/v1/scheduling-policy:preview",
 ];
@@ -121,7 +130,7 @@ pub async fn front(State(state): State<AppState>, mut request: Request, next: Ne
             None => response,
         },
     };
-    if !method.is_safe()
+    if is_write(&method, template)
         && response.status().is_success()
         && (ESCROWED_PATHS.iter().any(|start| path.starts_with(start)) || ESCROWED_ROUTES.contains(&template))
         && let Some(escrow) = state.extension::<node_storage::restore::EscrowBarrier>()

@@ -7,6 +7,7 @@ use crate::client::{Extra, encode};
 use crate::enter::forward::{Destination, Forward, listen};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column, print, wide};
+use crate::spending;
 use crate::task::submit::{new_key, reconnecting};
 use crate::task::work::WorkArgs;
 use crate::{Client, Context, ListArgs, Reply, confirm, duration};
@@ -14,6 +15,7 @@ use clap::{Args, Subcommand};
 use cpi::units::{ByteSize, DurationText};
 use document::Draft;
 use node_api::problem::Code;
+use node_api::spending::amount_in_words;
 use node_api::volumes::VolumeView;
 use node_api::workspaces::{ExtendWorkspace, NewWorkspace, StartWorkspace, WorkspaceState, WorkspaceView};
 use reqwest::Method;
@@ -179,7 +181,7 @@ fn idle_seconds(text: &str) -> Result<u64, String> {
     }
 }
 
-fn seconds(text: &str) -> Result<u64, String> {
+pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     if text.parse::<f64>().is_ok() {
         return Err("expected a time with a unit, such as 30m or 2h".to_owned());
     }
@@ -206,7 +208,7 @@ pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, C
         }
         WorkspaceCommand::Start { name, no_gpus, detach } => {
             let options = StartWorkspace { without_chips: no_gpus };
-            let started = client.post_as(&path(&name, "/start"), &options).await?;
+            let started = start(context, &client, &name, &options).await?;
             show_started(context, &client, started, detach).await?;
         }
         WorkspaceCommand::Delete { name, yes } => {
@@ -234,14 +236,15 @@ async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Re
     let draft = Draft::new(context, file.as_deref(), Default::default())?;
     new.document = draft.finish(context, (!dry_run).then_some(client), &work, fields).await?;
     if dry_run {
-        let estimate = crate::spending::fetch(client, "workspaces", &new).await?;
-        crate::spending::show_quote(&context.output, &estimate, &new);
+        let quote = spending::request_quote(client, "/v1/workspaces:quote", &new).await?;
+        spending::preview_quote(&context.output, &quote, &new);
         context.output.say("nothing was created");
         return Ok(());
     }
 
-    crate::spending::announce(client, &context.output, "workspaces", &new).await;
-    let created: Reply<WorkspaceView> = client.post_as("/v1/workspaces", &new).await.map_err(advise_on_size)?;
+    let routes = ("/v1/workspaces:quote", "/v1/workspaces");
+    let route = spending::announce_and_hold(client, &context.output, routes, &new).await;
+    let created: Reply<WorkspaceView> = client.post_as(&route, &new).await.map_err(advise_on_size)?;
     announce_volume(context, client, &created.volume).await;
     match show_started(context, client, created, detach).await {
         // Its home is still empty, and would be charged.
@@ -256,6 +259,18 @@ async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Re
     }
 }
 
+async fn start(
+    context: &Context,
+    client: &Client,
+    name: &str,
+    options: &StartWorkspace,
+) -> Result<Reply<WorkspaceView>, CliError> {
+    let route = path(name, "/start");
+    let route =
+        spending::announce_and_hold(client, &context.output, (&format!("{route}:quote"), &route), options).await;
+    client.post_as(&route, options).await
+}
+
 /// The node's hint is about volumes, and the user may not know that the home is one.
 fn advise_on_size(mut error: CliError) -> CliError {
     if let CliError::Problem(problem) = &mut error
@@ -268,13 +283,17 @@ fn advise_on_size(mut error: CliError) -> CliError {
 
 /// Retries after a lost connection use the same key, so the time is added once.
 async fn extend(context: &Context, client: &Client, name: &str, by_s: u64) -> Result<(), CliError> {
-    let workspace: Reply<WorkspaceView> = client.get_as(&path(name, ""), Vec::new()).await?;
-    if let Some(task) = workspace.task.as_deref().filter(|_| workspace.state == WorkspaceState::Running) {
-        crate::task::purchase::announce_extension(client, &context.output, task, by_s).await;
+    let wanted = ExtendWorkspace { by_s };
+    let mut route = path(name, "/extend");
+
+    // If there is no quote, the request itself reports why.
+    if let Ok(quote) = spending::request_quote(client, &format!("{route}:quote"), &wanted).await {
+        for cost in &quote.estimate.costs {
+            context.output.say(format!("cost: up to {} more", amount_in_words(cost.total_micro, &cost.currency)));
+        }
+        route = spending::quoted_path(&route, &quote);
     }
 
-    let wanted = ExtendWorkspace { by_s };
-    let route = path(name, "/extend");
     let key = new_key(None);
     let extra = || Extra { headers: vec![("idempotency-key", key.clone())], ..Extra::json(&wanted) };
 
@@ -316,7 +335,7 @@ async fn update(context: &Context, client: &Client, arguments: UpdateArgs) -> Re
     }
 
     let Some(options) = restart_options else { return show_changed(context, &workspace) };
-    let started = client.post_as(&path(&name, "/start"), &options).await?;
+    let started = start(context, client, &name, &options).await?;
     show_started(context, client, started, false).await
 }
 

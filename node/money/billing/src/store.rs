@@ -56,10 +56,11 @@ impl NodeStore {
     /// The time of a task's bound run, with what was added to it.
     fn run_time(&self, task: &TaskEntry) -> RunTime {
         let mut time = task.record.admission.needs.run_time(&task.record.need);
+        time.limit_ms = task.custody.facts.max_runtime_ms(&task.record.need);
         let Some(binding) = task.custody.binding.as_ref().filter(|_| task.custody.end.is_none()) else { return time };
 
         if let Some(limit_ms) = task.custody.facts.raised_limit_ms(binding.fence) {
-            time.limit_ms = limit_ms;
+            time.limit_ms = time.limit_ms.max(limit_ms);
         }
         time
     }
@@ -86,7 +87,7 @@ impl NodeStore {
         products::note_corrections(changes, &mut batch);
         crate::credit_notes::request_excess(&mut batch, changes);
         evidence::enqueue(&mut batch, &disputes.iter().filter_map(evidence::of_dispute).collect::<Vec<_>>());
-        self.index.commit(&self.records, writes, batch)
+        self.index.commit(self, writes, batch)
     }
 }
 

@@ -1,14 +1,18 @@
-//! Raises the time limit of a running task. The request travels as a stream without content, so it takes the same way to
-//! the run's backend and passes the same checks.
+//! Raises the time limit of a run, for a workspace or for `task_extension`. The request travels as a stream without
+//! content, so it takes the same way to the run's backend.
 
 use crate::{Provider, Streams};
 use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
 use adapter_contract::contract::{Adapter, RunKey};
 use consensus_core::negotiation::{EventKind, TaskState};
 use cpi::ids::TaskId;
-use cpi::reason::Reason;
+use cpi::reason::{Reason, ReasonCode};
 use node_tasks::negotiation::{HandleError, NegotiationHandle};
 use std::fmt;
+use std::time::Duration;
+
+/// Longer than a backend waits for its supervisors.
+const LENGTHEN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The time of a run that has started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,14 +73,25 @@ impl Streams {
         Some(RunClock { limit_ms, left_ms: limit_ms.saturating_sub(elapsed_ms) })
     }
 
-    /// Raises the time limit of a task's current run to `limit_ms`. Idempotent. The caller has checked that `user` may.
+    /// Has the provider raise the time limit of `run` and of all its ranks. Idempotent.
+    pub(crate) async fn lengthen(&self, run: RunKey, limit_ms: u64, user: &str) -> Result<(), AttachError> {
+        if self.run_of(run.task)?.1 != run {
+            return Err(Refusal::NotRunning.because("the run has ended"));
+        }
+
+        let opened =
+            tokio::time::timeout(LENGTHEN_TIMEOUT, self.open(run.task, 0, Target::TimeLimit { limit_ms }, user));
+        opened.await.map_err(|_| Refusal::Unavailable.because("the run's provider has not responded"))?.map(drop)
+    }
+
+    /// Raises the time limit of a workspace's current run to `limit_ms`. Idempotent. The caller has checked that `user` may.
     pub async fn extend(&self, id: TaskId, limit_ms: u64, user: &str) -> Result<(), ExtendError> {
         let (_, run) = self.run_of(id)?;
         let negotiation = self.provider.negotiation()?;
         let checked = negotiation.inspect(move |machine| machine.check_task_extension(run, limit_ms)).await;
         checked.map_err(unavailable)?.map_err(ExtendError::Origin)?;
 
-        self.open(id, 0, Target::TimeLimit { limit_ms }, user).await?;
+        self.lengthen(run, limit_ms, user).await?;
 
         let user = user.to_owned();
         let recorded = negotiation.update(move |machine, now| machine.extend_task(now, run, limit_ms, &user)).await;
@@ -87,7 +102,7 @@ impl Streams {
             if self.run_clock(id).is_none_or(|clock| clock.limit_ms >= limit_ms) {
                 break;
             }
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
         Ok(())
     }
@@ -111,10 +126,20 @@ impl Provider {
     ) -> Result<RunStream, AttachError> {
         let negotiation = self.negotiation()?;
         let checked = negotiation.update(move |machine, now| machine.check_lease_extension(now, run, limit_ms)).await;
-        checked.map_err(unavailable)?.map_err(|reason| Refusal::Denied.because(reason.detail))?;
+        let ranks = checked.map_err(unavailable)?.map_err(|reason| {
+            let refusal = match reason.code {
+                ReasonCode::BackendUnsupported => Refusal::Unsupported,
+                ReasonCode::Fenced => Refusal::NotRunning,
+                _ => Refusal::Denied,
+            };
+            refusal.because(reason.detail)
+        })?;
 
-        let stream = adapter.attach(run, 0, Target::TimeLimit { limit_ms }).await?;
+        // If only some ranks are lengthened, the others end the run at its old limit.
+        let requests = (0..ranks).map(|rank| adapter.attach(run, rank, Target::TimeLimit { limit_ms }));
+        futures::future::try_join_all(requests).await?;
+
         negotiation.update(move |machine, now| machine.extend_lease(now, run, limit_ms)).await.map_err(unavailable)?;
-        Ok(stream)
+        Ok(Box::new(tokio::io::empty()))
     }
 }

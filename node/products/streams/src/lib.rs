@@ -14,6 +14,7 @@ mod machines;
 mod origin;
 mod provider;
 pub mod routes;
+mod task_extension;
 mod watched;
 
 use adapter_contract::attach::Target;

@@ -179,14 +179,17 @@ impl Provider {
         let (Some(adapter), Some(pool)) = (adapter, table.pool_of(&key)) else {
             return Err(Refusal::NotRunning.because("the run has not started, or has ended"));
         };
+        let banned = self.check_ban(key.task)?;
+
+        // An extension does not enter the run.
+        if let Target::TimeLimit { limit_ms } = request.target {
+            return self.extend(&*adapter, key, limit_ms).await;
+        }
+
         let refused =
             format!("pool {pool} of {} does not allow its runs to be entered", self.0.members.region(self.0.me));
         if !self.allows(&pool) {
             return Err(Refusal::Denied.because(refused));
-        }
-        let banned = self.check_ban(key.task)?;
-        if let Target::TimeLimit { limit_ms } = request.target {
-            return self.extend(&*adapter, key, limit_ms).await;
         }
 
         let stream = adapter.attach(key, request.rank, request.target.clone()).await?;

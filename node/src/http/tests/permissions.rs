@@ -30,7 +30,7 @@ const ROUTES: &[(&str, &str, Need)] = rows! {
         "/v1/tasks/{id}/artifacts" "/v1/tasks/{id}/document" POST "/v1/tasks/{id}/ticket";
     Task(Logs) => GET "/v1/tasks/{id}/logs" "/v1/tasks/{id}/logs:size" "/v1/tasks/{id}/logs:merged";
     Task(Cancel) => POST "/v1/tasks/{id}/cancel";
-    Task(Submit) => POST "/v1/tasks/{id}/retry";
+    Task(Submit) => POST "/v1/tasks/{id}/extend" "/v1/tasks/{id}/extend:quote" "/v1/tasks/{id}/retry";
     Task(Outputs) => GET "/v1/tasks/{id}/checkpoint";
     AnyProject(Secrets) => GET "/v1/secrets" PUT "/v1/secrets/{secret}" DELETE "/v1/secrets/{secret}";
     SignedIn => GET "/v1/quotas" "/v1/quotas/projects/{project}" "/v1/whoami" "/v1/projects" "/v1/projects/{project}"

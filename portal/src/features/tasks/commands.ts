@@ -9,6 +9,11 @@ export function mayCancel(access: Access, task: Task): boolean {
   return !hasEnded(task) && access.can('cancel', task.project);
 }
 
+export function mayExtend(access: Access, task: Task): boolean {
+  const isOpen = !hasEnded(task) && !task.cancel_requested;
+  return isOpen && !task.array && task.origin === access.region && access.can('submit', task.project);
+}
+
 export function mayEnter(access: Access, task: Task): boolean {
   return task.state === 'running' && !task.array && task.origin === access.region && access.can('submit', task.project);
 }

@@ -1,6 +1,7 @@
 """Submit tasks to a Causeway node, follow them and fetch their outputs."""
 
 from ._chips import Chip
+from ._extension import Extension
 from ._machines import Machine
 from ._places import Policy, Restrictions
 from ._spending import Approval, CopyQuote, Cost, Estimate, Quote
@@ -49,6 +50,7 @@ __all__ = [
     "Dataset",
     "Document",
     "Estimate",
+    "Extension",
     "Forward",
     "KilledProcesses",
     "LeftFile",

@@ -22,6 +22,7 @@ from urllib.parse import quote
 from ._chips import Chips
 from ._chunks import CHUNKED_BYTES_MIN
 from ._datasets import DatasetCalls, warn_of_unpurged
+from ._extension import Extension
 from ._http import Connection, Outage
 from ._inputs import Inputs
 from ._login import forget_login, new_token, save_login
@@ -202,6 +203,25 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         body |= _given(checkpoint=_selector(checkpoint), fresh=fresh or None)
         # A name moves on to the new task, and the request may be repeated.
         return Task.parse(self._connection.call_when_ready("POST", _path(self.get(task)) + "/retry", json=body))
+
+    def extend(self, task: Task | str, *, by: timedelta | None = None, to: timedelta | None = None) -> Extension:
+        """Gives a task that waits or runs more time: `by` so much, or `to` a whole limit. Its quote grows with it.
+
+        Repeating a call with `to` adds nothing.
+        """
+        if (by is None) == (to is None):
+            raise ValueError("give either by or to")
+
+        found = self.get(task)
+        seconds = math.ceil((by or to or timedelta()).total_seconds())
+        body = {"max_runtime_s": seconds if by is None else self.purchase(found).max_runtime_s + seconds}
+
+        quoted = self._connection.call("POST", _path(found) + "/extend:quote", json=body)
+        raw = self._connection.call("POST", _path(found) + "/extend", json=body, params={"quote": quoted["id"]})
+        extension = Extension.parse(raw)
+        if extension.cause is not None:
+            _warn(found, [f"it continues from its checkpoint, as this run cannot be lengthened: {extension.cause}"])
+        return extension
 
     def get_quote(self, task: Task | str) -> Quote:
         """Returns the most that a task, or each element of an array, is charged."""

@@ -83,6 +83,11 @@ async fn a_workspace_has_a_tasks_inputs_and_outlives_its_limits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_extended_task_outlives_its_first_limit_without_a_restart() {
+    scenario(&ring(2).await, "extending", &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_streams_send_and_a_fetched_dataset_are_charged_as_egress() {
     scenario(&ring(2).await, "egress", &[]);
 }

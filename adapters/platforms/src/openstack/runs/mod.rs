@@ -13,6 +13,7 @@ use super::adapter::OpenStackAdapter;
 use super::create::NewServer;
 use super::nova::{KIND, NovaServer, ServerTag, TAG};
 use super::sizing::Disk;
+use adapter_contract::attach::{AttachError, Refusal};
 use adapter_contract::contract::{
     AdapterError, LogChunk, LogStream, RunKey, RunRequest, RunState, RunStatus, without_program,
 };
@@ -202,6 +203,17 @@ impl OpenStackAdapter {
         };
         self.runs.observe(key, &server.id, &state);
         Ok(RunStatus { key, state })
+    }
+
+    /// Raises the limit after which a run's server is switched off. Idempotent.
+    pub(super) async fn raise_limit(&self, key: RunKey, limit_ms: u64) -> Result<(), AttachError> {
+        let server = self.run(key).await?.filter(|server| !server.metadata.contains_key(STOP));
+        let server = server.ok_or_else(|| Refusal::NotRunning.because("the run has ended"))?;
+
+        if server.number(LIMIT).is_some_and(|old_ms| limit_ms > old_ms) {
+            self.set_metadata(&server, LIMIT, &limit_ms.to_string()).await?;
+        }
+        Ok(())
     }
 
     async fn over_time(&self, server: &NovaServer) -> Result<bool, AdapterError> {

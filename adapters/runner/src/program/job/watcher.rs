@@ -13,6 +13,7 @@ use crate::program::platform::{Notice, Notices, Suspensions, is_slurm};
 use crate::program::processes::{age, has_children, pids, reap_orphans};
 use crate::program::shared::{self, SharedFolder};
 use crate::program::spool::Spool;
+use crate::program::time_limit::RaisedLimit;
 use crate::program::transfers::{Progress, Transfer};
 use crate::program::{REPORT_WITHIN, Setting, outputs};
 use crate::proto;
@@ -85,6 +86,7 @@ pub(super) struct Watcher {
     channels: Channels,
     /// `None` for never.
     lease_until: Option<Instant>,
+    raised_limit: Arc<RaisedLimit>,
     frozen_at: Option<Instant>,
     /// Earlier frozen time, which does not count towards the time limit.
     frozen_for: Duration,
@@ -145,6 +147,7 @@ impl Watcher {
             started,
             channels,
             lease_until: started.checked_add(lease),
+            raised_limit: Arc::clone(&setting.raised_limit),
             frozen_at: None,
             frozen_for: Duration::ZERO,
             kill_at: None,
@@ -160,7 +163,6 @@ impl Watcher {
 
     /// Supervises the command until it has ended, then publishes its result.
     pub async fn watch(mut self) {
-        let limit = self.started.checked_add(Duration::from_millis(self.order.max_runtime_ms));
         let _oom_guard = OomGuard::start(self.order.memory_bytes);
         let mut overfull = super::lasting::watch(&self.order, &self.folder, self.entry.take());
         let mut inodes = RunInodes::watch(&self.order, &self.folder);
@@ -171,7 +173,7 @@ impl Watcher {
         let status = loop {
             let lease = self.lease_until.filter(|_| self.order.freeze_on_lapse && !self.is_frozen());
             let suspended = Duration::from_millis(if self.is_frozen() { FROZEN_MS_MAX } else { 0 });
-            let limit = limit.filter(|_| self.kill_at.is_none() && !self.is_suspended);
+            let limit = self.limit_at().filter(|_| self.kill_at.is_none() && !self.is_suspended);
             let limit = limit.and_then(|at| at.checked_add(self.frozen_for + suspended));
             let memory_poll = (self.order.memory_bytes > 0).then(|| Instant::now() + MEMORY_POLL_INTERVAL);
             let checkpoint = self.saver.as_ref().and_then(Saver::due).filter(|_| self.may_save());
@@ -245,7 +247,7 @@ impl Watcher {
 
         // As on workers, uploads are charged and packing is not.
         let uploads_began = Instant::now();
-        let (events, uploaded) = self.upload(limit).await;
+        let (events, uploaded) = self.upload(self.limit_at()).await;
         let ran_for = command_time + uploads_began.elapsed();
 
         let (sent, failure) = match self.finish_stream(failure.is_some()).await {
@@ -532,6 +534,22 @@ impl Watcher {
         }
     }
 
+    /// When the time limit passes, if the command is never frozen.
+    fn limit_at(&self) -> Option<Instant> {
+        self.started.checked_add(Duration::from_millis(self.order.max_runtime_ms))
+    }
+
+    /// Stops the command, unless its time limit has been raised.
+    fn reach_limit(&mut self) {
+        if let Some(limit_ms) = self.raised_limit.next_after(self.order.max_runtime_ms) {
+            self.order.max_runtime_ms = limit_ms;
+            return;
+        }
+
+        self.report(Limit::Time, Some(self.order.max_runtime_ms));
+        self.stop(ReasonCode::TimeLimit.into(), self.grace());
+    }
+
     fn enforce_limits(&mut self, limit: Option<Instant>) {
         let now = Instant::now();
         self.advance_termination();
@@ -542,8 +560,7 @@ impl Watcher {
             pids().kill_all();
             self.kill_at = Some(now + Duration::from_millis(100));
         } else if limit.is_some_and(|at| now >= at) {
-            self.report(Limit::Time, Some(self.order.max_runtime_ms));
-            self.stop(ReasonCode::TimeLimit.into(), self.grace());
+            self.reach_limit();
         } else if !self.is_frozen() && self.has_lapsed() {
             self.freeze();
         }

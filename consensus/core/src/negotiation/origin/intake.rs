@@ -137,6 +137,7 @@ impl Origin {
             proof: submission.proof,
         };
         task.unwritten.push(Record::Task(Arc::new(record)));
+        self.grants.grant_submitted(now.wall, &mut task);
         task.hide_flexibility();
         let actor = Actor::Principal(submission.principal);
         task.record_event(
@@ -247,7 +248,9 @@ impl Origin {
             stopped_by: None,
         });
         task.hide_flexibility();
-        if task.history().used_ms > 0 {
+        if let Some(limit_ms) = facts.extended_ms {
+            task.set_max_runtime(limit_ms);
+        } else if task.history().used_ms > 0 {
             task.limit_to_remainder();
         }
         let me = self.me;

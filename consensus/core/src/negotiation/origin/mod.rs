@@ -16,6 +16,7 @@
 //!
 //! - Lifecycle: `intake`, `placing`, `offers`, `binding`, `running` and `ending`. `planning` makes plans.
 //! - Limits: `projects` counts use, `limiting` enforces quotas, `spending` hard budgets, and `ceiling` tasks' quotes.
+//!   `granting` divides the hard limits among tasks, and `granted` enforces a task's share at any holder.
 //! - Waiting: `enlisting` lists tasks at providers, `prediction` predicts run times, and `deferral` delays starts.
 //! - Choices: `sizing` of default amounts, `flexibility` between spot and guaranteed capacity, `starts` between times.
 //! - Failures: `outage` waits for unreachable runs, and `overdue` keeps them until they are replaced. `retrying`
@@ -31,12 +32,15 @@ mod charging;
 mod deferral;
 mod ending;
 mod enlisting;
-mod extending;
+pub(super) mod extending;
 mod fair_queue;
 pub(crate) mod fallback;
 pub(super) mod flexibility;
 mod funding;
+mod granted;
+mod granting;
 mod hindsight;
+mod holds;
 mod image_pin;
 mod intake;
 mod limiting;
@@ -106,6 +110,8 @@ pub(super) enum Due {
     Pump,
     /// A task's next deadline.
     Task(TaskId),
+    /// The run of an adopted task may have spent its grant.
+    Grant(TaskId),
     /// A plan's next deadline.
     Plan(PlanId),
     /// Announce the work that waits for its best start.
@@ -146,6 +152,7 @@ pub struct Origin {
     pub(super) ready: FairQueue,
     pub(super) waiting: FairQueue,
     projects: Projects,
+    grants: granting::Grants,
     waitlists: Waitlists,
     bought: booked::Bought,
     deferrals: deferral::Deferrals,
@@ -173,6 +180,7 @@ impl Origin {
             ready: FairQueue::default(),
             waiting: FairQueue::default(),
             projects: Projects::default(),
+            grants: Default::default(),
             waitlists: Waitlists::default(),
             bought: Default::default(),
             deferrals: Default::default(),
@@ -226,6 +234,7 @@ impl Origin {
             match due {
                 Due::Pump => {}
                 Due::Task(id) => self.task_due(now, id, out),
+                Due::Grant(id) => self.enforce_grant(now, id, out),
                 Due::Plan(id) => self.plan_due(now, id, out),
                 Due::Backlog => self.announce_backlog(now, out),
             }
@@ -328,8 +337,12 @@ impl Origin {
 
     /// A quorum of custodians has stored this revision, so a binding or end that it contains takes effect.
     pub fn counted(&mut self, now: Now, id: TaskId, revision: u64, out: &mut Outbox) {
+        self.grants.counted(id, revision);
         match self.tasks.get(&id).map(|task| &task.phase) {
-            Some(Phase::Binding(_, wanted)) if *wanted <= revision => self.take_effect(id, out),
+            Some(Phase::Binding(_, wanted)) if *wanted <= revision => {
+                self.take_effect(id, out);
+                self.send_grant(now, id, out);
+            }
             Some(Phase::Ending(wanted, _)) if *wanted <= revision => self.close(now, id, out),
             _ => {}
         }

@@ -19,28 +19,37 @@ fn added_ms(lease: &Lease, limit_ms: u64) -> u64 {
 }
 
 impl Provider {
-    fn check_extension(&self, now: Now, run: Attempt, limit_ms: u64) -> Result<(), Reason> {
+    fn check_extension(&self, now: Now, run: Attempt, limit_ms: u64) -> Result<u32, Reason> {
         let lease = self.leases.get(&run).filter(|lease| lease.record.outcome.is_none());
         let Some((lease, slot)) = lease.and_then(|lease| Some((lease, lease.slot?))) else {
             return Err(Reason::new(ReasonCode::Fenced, "the run has ended"));
         };
+        let added_ms = added_ms(lease, limit_ms);
+        if added_ms == 0 {
+            return Ok(0);
+        }
+
         let origin = lease.record.origin;
         self.check_origin(origin).map_err(|refusal| refusal.reason)?;
 
+        let region_ms = self.config.provider.runtime_ms_max;
+        if limit_ms > region_ms {
+            let why = format!("a task in its region lasts at most {}", DurationText { ms: region_ms });
+            return Err(Reason::new(ReasonCode::PolicyRefused, why));
+        }
+
         let pool = self.capacity.pool(slot.pool);
-        let refuse = |why: String| Err(Reason::new(ReasonCode::PolicyRefused, why));
+        let refuse = |why: String| Err(Reason::new(ReasonCode::BackendUnsupported, why));
         if self.draining || pool.cordoned || self.restrictions.closed_pools.contains(&pool.name) {
             return refuse(format!("pool {} takes no new work", pool.name));
         }
 
         let of_pool = self.restrictions.limits.get(&pool.name).and_then(|limits| limits.runtime_ms_max);
-        let most_ms = of_pool.unwrap_or(u64::MAX).min(self.config.provider.runtime_ms_max);
-        if limit_ms > most_ms {
+        if let Some(most_ms) = of_pool.filter(|most_ms| limit_ms > *most_ms) {
             return refuse(format!("a run in pool {} lasts at most {}", pool.name, DurationText { ms: most_ms }));
         }
 
         // The offer's price covers only the rates until the old limit.
-        let added_ms = added_ms(lease, limit_ms);
         let left_ms = lease.left_ms(now.mono);
         let class = &pool.classes[usize::from(slot.class)];
         let price_for = |ms: u64| self.scheduled_price(pool, class, origin, &lease.record.quantity, (now.wall, ms));
@@ -55,13 +64,17 @@ impl Provider {
         if self.is_promised_away(now, lease, slot, added_ms) {
             return refuse("its server is booked, or reserved for another task".to_owned());
         }
-        Ok(())
+
+        Ok(read_document(&lease.record.document).map_or(1, |task| task.ranks.max(1)))
     }
 }
 
 impl Negotiator {
-    /// Checks that a run in this region may last `limit_ms`.
-    pub fn check_lease_extension(&self, now: Now, run: Attempt, limit_ms: u64) -> Result<(), Reason> {
+    /// Checks that a run in this region may last `limit_ms`. Returns the number of ranks whose limit the backend must
+    /// raise, which is 0 if the run already has the time.
+    ///
+    /// The code `BackendUnsupported` refuses only this run, so the task may continue in another.
+    pub fn check_lease_extension(&self, now: Now, run: Attempt, limit_ms: u64) -> Result<u32, Reason> {
         self.provider.check_extension(now, run, limit_ms)
     }
 

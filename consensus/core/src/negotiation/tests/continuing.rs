@@ -23,7 +23,7 @@ impl Rack {
     fn new(servers: u32) -> Self {
         // The tests skip minutes at a time.
         let config = NegotiationConfig { lease_ttl_ms: HOUR_MS, digest_age_ms_max: HOUR_MS, ..Default::default() };
-        let job_features = [("p".to_owned(), JobFeatures::CHECKPOINTS)].into();
+        let job_features = [("p".to_owned(), JobFeatures::CHECKPOINTS.with(JobFeatures::STALL_TIMEOUT))].into();
         let restrictions = Restrictions { job_features, ..Restrictions::default() };
 
         let mut rack = Self { net: Net::of(&[(servers, 0)], config), restrictions };
@@ -415,6 +415,53 @@ fn a_task_continues_across_a_pools_time_limit_until_its_own() {
     assert_eq!(rack.failure(1), Some(TimeLimit));
 }
 
+impl Rack {
+    /// Extends task `n` to `hours`, without lengthening its run.
+    fn extend(&mut self, n: u64, hours: u64) {
+        let run = self.lease(n).map(|lease| ExtendedRun { fence: lease.attempt.fence, limit_ms: None });
+        let extension = TimeExtension { limit_ms: hours * HOUR_MS, quote: None, run, user: "ann".to_owned() };
+        self.net.update(0, |machine, now| {
+            let me = machine.me();
+            machine.extend_time(now, task_id(n), me, extension);
+        });
+        self.pass(4, 250);
+    }
+
+    fn limit_hours(&self, n: u64) -> u64 {
+        read_document(&self.lease(n).expect("it runs").document).unwrap().max_runtime.ms / HOUR_MS
+    }
+}
+
+#[test]
+fn an_extended_task_whose_run_was_not_lengthened_continues_for_the_added_time() {
+    let mut rack = Rack::new(1);
+    rack.submit(1, json!({ "max_runtime": "1h", "retry": { "max_attempts": 1 } }));
+    rack.extend(1, 4);
+
+    rack.save(1);
+    rack.fail(1, TimeLimit, HOUR_MS);
+    assert_eq!(rack.limit_hours(1), 3);
+
+    rack.save(1);
+    rack.fail(1, TimeLimit, 3 * HOUR_MS);
+    assert_eq!(rack.failure(1), Some(TimeLimit));
+}
+
+#[test]
+fn a_waiting_task_keeps_its_extension_through_a_restart() {
+    let mut rack = Rack::new(1);
+    rack.submit(1, json!({}));
+    rack.submit(2, json!({ "max_runtime": "1h" }));
+    rack.extend(2, 5);
+
+    rack.net.crash(0);
+    rack.net.start(0);
+    rack.close(&[]);
+    rack.fail(1, ExitNonzero, 1_000);
+    rack.pass(10, MINUTE_MS);
+    assert_eq!(rack.limit_hours(2), 5);
+}
+
 #[test]
 fn a_task_that_never_saves_within_a_pools_time_limit_is_told_so() {
     let mut rack = Rack::new(1);
@@ -453,7 +500,7 @@ fn a_crash_is_retried_by_default_only_after_half_an_hour_and_a_new_checkpoint() 
 #[test]
 fn stalls_use_no_attempt_and_end_a_task_after_three_without_a_checkpoint() {
     let mut rack = Rack::new(1);
-    rack.submit(1, json!({ "retry": { "max_attempts": 1 } }));
+    rack.submit(1, json!({ "stall_timeout": "10m", "retry": { "max_attempts": 1 } }));
 
     for saves in [false, false, true, false, false, false] {
         if saves {
@@ -461,5 +508,67 @@ fn stalls_use_no_attempt_and_end_a_task_after_three_without_a_checkpoint() {
         }
         rack.end(1, Verdict::new(EndCause::Stall, TimeLimit.into()), HOUR_MS);
     }
+    assert_eq!(rack.failure(1), Some(TimeLimit));
+}
+
+#[test]
+fn a_learned_timeout_reaches_the_next_run_doubles_and_never_fails_the_task() {
+    let mut rack = Rack::new(1);
+    rack.submit(1, json!({ "max_runtime": "10h", "retry": { "max_attempts": 1 } }));
+    let timeout_ms = |rack: &Rack| rack.lease(1).expect("it runs").facts.progress.silence.timeout_ms;
+
+    let run = rack.lease(1).unwrap().attempt;
+    rack.net.feed_host(0, HostInput::Observed(run, Silence { timeout_ms: 3 * HOUR_MS, ..Silence::default() }));
+    rack.net.feed_host(0, HostInput::Silent(run, None));
+    rack.fail(1, RunLost, HOUR_MS);
+    assert_eq!(timeout_ms(&rack), 3 * HOUR_MS);
+
+    for restarts in 1..=30 {
+        rack.end(1, Verdict::new(EndCause::Stall, ReasonCode::KilledBySignal.into()), HOUR_MS);
+        assert_eq!(timeout_ms(&rack), (3 * HOUR_MS) << restarts);
+    }
+    let stored = &rack.net.nodes[0].disk.custody[&task_id(1)].facts.history;
+    assert_eq!((stored.stall_timeout_ms, stored.unsaved_runs), ((3 * HOUR_MS) << 30, 0));
+}
+
+#[test]
+fn a_pools_time_limit_is_an_interruption_unless_much_is_unsaved() {
+    let mut rack = Rack::new(1);
+    let limits = PlatformLimits { runtime_ms_max: Some(2 * HOUR_MS), ..PlatformLimits::default() };
+    rack.restrictions.limits.insert("p".to_owned(), limits);
+    rack.close(&[]);
+    rack.submit(1, json!({ "max_runtime": "6h" }));
+
+    for saved_minutes in [110, 60, 110] {
+        let lease = rack.lease(1).expect("it runs");
+        let run = lease.attempt;
+        let mut saved_at = lease.facts.progress.began_at.expect("it has started");
+        saved_at.0 += saved_minutes * MINUTE_MS;
+
+        rack.net.feed_host(0, HostInput::Saved(run, saved_at));
+        rack.save(1);
+        rack.fail(1, TimeLimit, 2 * HOUR_MS);
+    }
+
+    let disk = &rack.net.nodes[0].disk;
+    let codes: Vec<_> = disk.ended_runs.iter().map(|run| run.reason.as_ref().unwrap().code).collect();
+    assert_eq!(codes, [RunLost, TimeLimit]);
+
+    // The last run has reached the task's own limit.
+    let custody = &disk.custody[&task_id(1)];
+    let last = custody.end.as_ref().unwrap().outcome.as_ref().unwrap();
+    assert_eq!(last.reason.as_ref().unwrap().code, TimeLimit);
+    assert!(custody.facts.failed_regions.is_empty());
+}
+
+#[test]
+fn a_task_that_never_saves_gets_only_three_free_runs_from_a_pools_time_limit() {
+    let mut rack = Rack::new(1);
+    rack.submit(1, json!({}));
+    for _ in 0..3 {
+        rack.end(1, Verdict::new(EndCause::PoolTimeLimit, TimeLimit.into()), MINUTE_MS);
+    }
+
+    assert_eq!(rack.net.nodes[0].disk.ended_runs[0].reason.as_ref().unwrap().code, RunLost);
     assert_eq!(rack.failure(1), Some(TimeLimit));
 }

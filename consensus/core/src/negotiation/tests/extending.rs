@@ -3,7 +3,9 @@
 use super::guests::run_at;
 use super::net::Net;
 use super::{submission, task};
+use crate::admission::{Admission, Quote};
 use crate::negotiation::*;
+use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
 use cpi::task::{Budget, TaskSpec};
 
@@ -59,4 +61,43 @@ fn a_tasks_budget_must_cover_its_whole_extended_run() {
 
     assert!(net.provider(0).check_task_extension(run, 2 * HOUR).is_ok());
     assert_eq!(net.provider(0).check_task_extension(run, 3 * HOUR).unwrap_err().code, ReasonCode::BudgetExceeded);
+}
+
+fn extension(limit_ms: u64, run: Option<ExtendedRun>) -> TimeExtension {
+    TimeExtension { limit_ms, quote: Some(quote(limit_ms)), run, user: "ann".to_owned() }
+}
+
+fn quote(total_micro: u64) -> Quote {
+    Quote { totals: [("CNY".to_owned(), total_micro)].into(), is_priced: true }
+}
+
+fn extend(net: &mut Net, task: TaskId, extension: TimeExtension) {
+    net.update(0, |machine, now| {
+        let me = machine.me();
+        machine.extend_time(now, task, me, extension);
+    });
+    net.settle();
+}
+
+#[test]
+fn an_extension_is_stored_once_and_only_for_the_run_that_it_was_priced_for() {
+    let mut net = Net::of(&[(1, 0)], NegotiationConfig::default());
+    let submission = submission(1, &whole_server());
+    let admission = Admission { quote: Some(quote(2_000_000)), ..submission.inferred_admission() };
+    net.feed(0, Input::Submit(Box::new(Submission { admission: Some(Box::new(admission)), ..submission })));
+    net.settle();
+    let run = run_at(&net, 0);
+
+    extend(&mut net, run.task, extension(3 * HOUR, None));
+    assert_eq!(net.nodes[0].disk.custody[&run.task].facts.extended_ms, None);
+
+    let longer = extension(3 * HOUR, Some(ExtendedRun { fence: run.fence, limit_ms: Some(3 * HOUR) }));
+    extend(&mut net, run.task, longer.clone());
+    let stored = net.nodes[0].disk.custody[&run.task].clone();
+    assert_eq!(stored.facts.extended_ms, Some(3 * HOUR));
+    assert_eq!(stored.facts.raised_limit_ms(run.fence), Some(3 * HOUR));
+    assert_eq!(stored.facts.ceiling.as_ref().unwrap().quote, quote(3 * HOUR));
+
+    extend(&mut net, run.task, longer);
+    assert_eq!(net.nodes[0].disk.custody[&run.task].events, stored.events);
 }

@@ -4,6 +4,7 @@ pub mod array;
 pub mod checkpoint;
 mod document;
 mod explain;
+pub mod extension;
 pub mod places;
 mod plan;
 pub mod purchase;

@@ -9,6 +9,7 @@ pub(crate) mod document;
 pub(crate) mod element;
 pub(crate) mod env;
 mod environment;
+mod extend;
 pub(crate) mod failover;
 pub(crate) mod files;
 pub(crate) mod follow;
@@ -263,6 +264,7 @@ pub enum TaskCommand {
     },
     Top(top::TopArgs),
     Raise(raise::RaiseArgs),
+    Extend(extend::ExtendArgs),
 }
 
 /// Arguments of `task plan`.
@@ -290,6 +292,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
         TaskCommand::Run(arguments) => return submit::run(context, *arguments).await,
         TaskCommand::List(arguments) => table::run(context, arguments).await?,
         TaskCommand::Top(arguments) => top::run(context, arguments).await?,
+        TaskCommand::Extend(arguments) => extend::run(context, arguments).await?,
         TaskCommand::Raise(arguments) => raise::run(context, arguments).await?,
         TaskCommand::Wait { id } | TaskCommand::Status { id, wait: true } => {
             let client = TaskClient::open(context, &id)?;
@@ -435,10 +438,11 @@ async fn plan(context: &Context, file: &str, work: &work::WorkArgs) -> Result<Ex
     let client = context.client()?;
     inputs.use_list_names(&client, &mut spec).await;
     inputs.report_missing(&client, &context.output).await;
-    let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
+    let quote = crate::spending::request_quote(&client, "/v1/tasks:quote", &spec).await?;
+    let plan = Reply::<PlanView>::parse(quote.json["plan"].clone())?;
     show_plan(&context.output, &plan, file)?;
     if plan.feasible {
-        crate::spending::announce(&client, &context.output, "tasks", &spec).await;
+        crate::spending::announce_quote(&context.output, &quote, &spec);
     }
     if plan.feasible && spec.job.start.unwrap_or_default() == cpi::task::job::StartTime::Now {
         inputs.save_times(&plan.id, &context.output);

@@ -50,9 +50,9 @@ async fn part(client: &TaskClient<'_>, part: &str) -> Value {
     client.call(async |node| node.get(&client.path(part), Vec::new()).await).await.unwrap_or_default()
 }
 
-/// The task's time limit in seconds.
+/// The task's time limit in seconds, with its extensions.
 pub(super) async fn time_limit(client: &TaskClient<'_>) -> Option<i64> {
-    part(client, "/document").await["document"]["max_runtime"].as_i64()
+    part(client, "/purchase").await["max_runtime_s"].as_i64()
 }
 
 /// Whether files may be travelling between regions for a task in this state.
@@ -103,7 +103,7 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
         None => json!(command),
     };
     task.json["resources"] = json!(resources_text(&purchase));
-    let limit = document["max_runtime"].as_i64();
+    let limit = purchase["max_runtime_s"].as_i64().or_else(|| document["max_runtime"].as_i64());
     let is_unreachable =
         task.place.is_some() && !is_ended(&task.state) && text_at(&task.json, "reason.code") == "peer_unreachable";
     if is_unreachable {

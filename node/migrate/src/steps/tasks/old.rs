@@ -54,7 +54,7 @@ struct Profile {
 
 fn run_profile(tags: &Tags) -> Result<Option<RunProfile>, UnconvertibleTag> {
     let profile = tags.get(tags::RUN_PROFILE)?;
-    Ok(profile.map(|Profile { kind, needs, guest }| RunProfile { kind, needs, guest, job: None }))
+    Ok(profile.map(|Profile { kind, needs, guest }| RunProfile { kind, needs, guest, ..RunProfile::default() }))
 }
 
 impl Task {
@@ -151,6 +151,7 @@ impl Custody {
             fallback_after_runs: tags.get(tags::FALLBACK_AFTER_RUNS)?,
             raised_limit: tags.get(tags::RUN_LIMIT)?,
             ended_cause: tags.get(tags::ENDED_CAUSE)?,
+            ..TaskFacts::default()
         };
 
         Ok(CustodyRecord {
@@ -274,6 +275,7 @@ impl Lease {
             cause => cause,
         };
         let facts = LeaseFacts {
+            funded: None,
             profile: run_profile(tags)?.unwrap_or_else(|| RunProfile::inferred(&self.document)),
             charging: charging.map(|terms| terms.with_checkpoint_egress(charges_checkpoints)),
             spot: tags.get(tags::SPOT)?,
@@ -284,6 +286,7 @@ impl Lease {
             limit_ms: tags.get(tags::LEASE_LIMIT)?,
             is_lent: tags.get_or_default(tags::LENT)?,
             checkpoint_base: tags.get_or_default(tags::CHECKPOINT_BASE)?,
+            progress: negotiation::RunProgress::default(),
             frozen_locally: tags.get(tags::FROZEN_LOCALLY)?,
             thawed_at: tags.get(tags::THAWED_AT)?,
             stop_delay: tags.get(tags::STOP_DELAY)?,

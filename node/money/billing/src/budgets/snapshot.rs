@@ -104,11 +104,15 @@ impl Accounts {
             terms.build = build_paid_by(records, task, &entry.record.principal, &entry.record.document);
         }
 
+        let limit_ms = entry.custody.facts.max_runtime_ms(&entry.record.need);
+        let is_extended = terms.time.limit_ms != limit_ms;
+        terms.time.limit_ms = limit_ms;
+
         terms.cancelled_at = entry.custody.cancel.as_ref().map(|cancel| cancel.at);
         if terms.result_bytes.is_none() && open.iter().any(|run| run.egress_micro > 0) {
             terms.result_bytes = read_document(&entry.record.document).ok().map(|task| declared_result_bytes(&task));
         }
-        if is_new || terms.is_quote_stale(open, now()) {
+        if is_new || is_extended || terms.is_quote_stale(open, now()) {
             terms.quoted = self.quoted_terms(&entry, open)?;
         }
         if let Some(budget) = &terms.budget {

@@ -1,7 +1,8 @@
-//! The routes that enter a run, and the one with which a pool refuses that.
+//! The routes that enter a run or extend a task, and the one with which a pool refuses entry.
 
 pub(crate) mod app_proxy;
 mod apps;
+mod extend;
 mod files;
 mod pools;
 pub(crate) mod socket;
@@ -26,6 +27,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         apps::open => Task(Submit),
         files::folder => Task(Submit),
         files::file => Task(Submit),
+        extend::quote_extension => Task(Submit),
+        extend::extend => Task(Submit),
         pools::get_exec => Region(Inspect),
         pools::set_exec => Region(Pools),
     ]

@@ -17,6 +17,7 @@ pub(crate) mod environments;
 mod error;
 mod estimate;
 pub(crate) mod explain;
+pub mod extension;
 pub mod holdings;
 mod ids;
 pub(crate) mod inputs;
@@ -32,6 +33,7 @@ mod planning;
 pub mod plans;
 mod problems;
 mod purchase;
+mod quotes;
 mod raise;
 mod recent_plans;
 pub(crate) mod render;
@@ -122,6 +124,8 @@ pub struct TaskParts {
     pub classifications: BTreeMap<String, Vec<RegionName>>,
     /// Maximum submissions in flight, including those whose caller has disconnected.
     pub submits_max: usize,
+    /// Whether billing runs. Without it nothing is charged, and nothing counts an array's cost.
+    pub is_billed: bool,
 }
 
 /// Operations on this node's tasks. Share it in an `Arc`.
@@ -133,6 +137,8 @@ pub struct TaskService {
     plans: RecentPlans,
     checkpoints: Option<Shared<TaskCheckpoints>>,
     datasets: std::sync::OnceLock<Arc<dyn datasets::DatasetCatalogue>>,
+    /// The region's users, which are read after the service has started.
+    authority: std::sync::OnceLock<Arc<dyn node_http::authenticate::Authority>>,
     retry_lock: Mutex<()>,
     /// Read while a task with volumes is submitted, and written while a volume's restrictions change.
     volume_lock: Arc<tokio::sync::RwLock<()>>,
@@ -160,6 +166,7 @@ impl TaskService {
             plans: RecentPlans::default(),
             checkpoints: None,
             datasets: Default::default(),
+            authority: std::sync::OnceLock::new(),
             retry_lock: Mutex::default(),
             volume_lock: Arc::default(),
             environment_lock: Mutex::default(),

@@ -39,9 +39,11 @@ fn refusal(task: &TaskEntry) -> Option<&Reason> {
 impl TaskService {
     /// Returns what a task buys. With `quote`, the origin asks the regions about a task that is still to be placed.
     pub(crate) async fn purchase(&self, id: TaskId, quote: bool) -> Result<PurchaseView, TaskError> {
-        let spec = read_document(&self.document(id)?).map_err(|error| {
+        let mut spec = read_document(&self.document(id)?).map_err(|error| {
             TaskError::Refused(Reason::new(ReasonCode::InvalidTask, format!("cannot parse the document: {error}")))
         })?;
+        self.apply_extension(id, &mut spec)?;
+
         let is_decided = |task: &TaskEntry| task.custody.binding.is_some() || task.custody.end.is_some();
         // An element's document has variables that a submitted one may not set, so it cannot be planned.
         let may_quote = |task: &TaskEntry| {

@@ -126,7 +126,8 @@ impl TaskService {
         })
     }
 
-    pub(crate) fn quote_view(&self, id: TaskId) -> Result<TaskQuoteView, TaskError> {
+    /// The most that a task, or each element of an array, is charged.
+    pub fn quote_view(&self, id: TaskId) -> Result<TaskQuoteView, TaskError> {
         Ok(self.quotes_of(id)?.view())
     }
 

@@ -4,14 +4,35 @@ use super::deferred::driver::stored_document;
 use super::{NewTask, TaskError, TaskService};
 use crate::checkpoints::{ResumeSource, internal};
 use crate::spending::Reservation;
+use consensus_core::admission::TaskKind;
 use cpi::ids::TaskId;
 use cpi::task::TaskDocument;
+use cpi::task::job::JobId;
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code, FieldError};
+use node_api::quotes::{QuoteTerms, QuoteView, QuotedAction};
 use node_api::spending::SpendKind;
 use node_api::tasks::TaskView;
 use node_api::tasks::checkpoint::RetryRequest;
 use std::sync::Arc;
+
+/// What a retry runs.
+struct Retry {
+    /// The task that is repeated.
+    id: TaskId,
+    task: TaskView,
+    spec: TaskDocument,
+    /// `None` for an array or a waiting task, which keeps its id.
+    new_task: Option<Successor>,
+}
+
+/// How a new task follows the earlier ones.
+struct Successor {
+    /// The end of the chain of retries.
+    last: TaskId,
+    /// The job that it continues.
+    job: Option<JobId>,
+}
 
 impl TaskService {
     /// The last task in the chain of retries that begins with `id`.
@@ -30,27 +51,20 @@ impl TaskService {
         user: String,
         named: TaskId,
         request: RetryRequest,
+        quote: Option<QuoteTerms>,
     ) -> Result<TaskView, ApiError> {
         // Two requests at once must not both start the job.
         let _one = self.retry_lock.lock().await;
-        let conflict = |why: String| Err(ApiError::new(Code::Conflict, why));
-        let last = self.latest_retry(named)?;
-        // A job that has succeeded since runs again only from a chosen point.
-        let goes_back = (request.fresh || request.checkpoint.is_some()) && self.get(last)?.state == "succeeded";
-        let id = if goes_back { named } else { last };
-        let (task, stored) = (self.get(id)?, stored_document(&self.document(id)?)?);
-        let mut spec = ResumeSource::removed_from(&stored).into_owned();
-        spec.restore_task_variable(id, self.continued_job(id)?);
-        spec.job.notify = self.notification(id);
-        if self.read_model().is_kept(id) {
-            return conflict(format!("task {id} was submitted to {}: retry it there", task.origin));
-        }
-        let needs_build = self.renew_environment(&task.project, &mut spec).await?;
-        let has_new_dependencies = task.started_at.is_none() && (self.follow_dependencies(&mut spec)? || needs_build);
-        let is_plain = request == RetryRequest::default();
-        if task.element.is_some() || (self.deferred().contains(id) && is_plain && !has_new_dependencies) {
+        let Retry { id, task, spec, new_task } = self.prepare_retry(named, &request).await?;
+
+        let Some(Successor { last, job }) = new_task else {
+            self.parts.negotiation.release_holds(&user, None).await;
+
             let owner = Owner { user: &user, project: &task.project };
             let (kind, count) = repeated(&task);
+            if let Some(terms) = quote {
+                terms.check_ceiling(&self.price(&owner, kind, &spec, count).await?.view())?;
+            }
             let mut reservation = Reservation::default();
 
             // The elements that run again get a new quote.
@@ -69,6 +83,93 @@ impl TaskService {
             let retried = self.retry(&user, id).await?;
             reservation.confirm();
             return Ok(retried);
+        };
+
+        let owner = Owner { user: &user, project: &task.project }.to_string();
+        let slot = self.parts.negotiation.admission().admit(&task.project).await?;
+        let new = match self.submit_task(NewTask { job, quote, ..NewTask::of_user(&owner, spec, Some(slot)) }).await {
+            Err(TaskError::InputMissing { path, .. }) => {
+                let why = format!("the input {path:?} of task {id} has expired or was deleted: submit the task again");
+                return Err(ApiError::new(Code::Conflict, why));
+            }
+            submitted => submitted?.task,
+        };
+
+        let records = self.read_model().records();
+        let new_id = new.id.parse().map_err(internal)?;
+        if let Ok(Some(commit)) = records.git_commit(id) {
+            records.put_git_commit(new_id, &commit);
+        }
+        self.checkpoints()?.record_retry(last, new_id).await.map_err(internal)?;
+        Ok(new)
+    }
+
+    /// Quotes what [`Self::run_again`] would start.
+    pub(crate) async fn quote_retry(
+        &self,
+        action: QuotedAction,
+        user: &str,
+        named: TaskId,
+        request: &RetryRequest,
+    ) -> Result<QuoteView, ApiError> {
+        let Retry { id, task, spec, new_task } = self.prepare_retry(named, request).await?;
+        let owner = Owner { user, project: &task.project };
+        if new_task.is_some() {
+            return Ok(self.quote_task(action, owner, &spec, &[], false).await?);
+        }
+
+        let (kind, count) = repeated(&task);
+        if count == 0 {
+            let why = format!("task {id} has nothing to retry: it is an element of an array, or has not failed");
+            return Err(ApiError::new(Code::Conflict, why));
+        }
+
+        let (estimate, offer) = self.quote_runs(&owner, kind, &spec, count).await?;
+        Ok(QuoteView::new(action, estimate, offer, Vec::new()))
+    }
+
+    /// Refuses the task of a workspace or a service. Its copy would be charged, but neither shown nor stopped with them.
+    fn check_uncontrolled(&self, id: TaskId) -> Result<(), ApiError> {
+        let kind = match self.read_model().task(id).map_err(TaskError::from)? {
+            Some(task) => Some(task.record.admission.kind.clone()),
+            None => self.deferred_admission(id)?.map(|admission| admission.kind),
+        };
+
+        let (what, command) = match kind {
+            Some(TaskKind::Workspace { name }) => {
+                (format!("a start of workspace {name}"), format!("workspace start {name}"))
+            }
+            Some(TaskKind::Replica { service, .. }) => {
+                (format!("a replica of service {service}"), format!("service restart {service}"))
+            }
+            _ => return Ok(()),
+        };
+        let error = ApiError::new(Code::Conflict, format!("task {id} is {what}, and cannot be retried on its own"));
+        Err(error.hint(format!("Run `causeway {command}`.")))
+    }
+
+    /// Works out what a retry runs, or why there can be none. It starts nothing.
+    async fn prepare_retry(&self, named: TaskId, request: &RetryRequest) -> Result<Retry, ApiError> {
+        self.check_uncontrolled(named)?;
+
+        let conflict = |why: String| Err(ApiError::new(Code::Conflict, why));
+        let last = self.latest_retry(named)?;
+        // A job that has succeeded since runs again only from a chosen point.
+        let goes_back = (request.fresh || request.checkpoint.is_some()) && self.get(last)?.state == "succeeded";
+        let id = if goes_back { named } else { last };
+        let (task, stored) = (self.get(id)?, stored_document(&self.document(id)?)?);
+        let mut spec = ResumeSource::removed_from(&stored).into_owned();
+        spec.restore_task_variable(id, self.continued_job(id)?);
+        spec.job.notify = self.notification(id);
+        self.apply_extension(id, &mut spec)?;
+        if self.read_model().is_kept(id) {
+            return conflict(format!("task {id} was submitted to {}: retry it there", task.origin));
+        }
+        let needs_build = self.renew_environment(&task.project, &mut spec).await?;
+        let has_new_dependencies = task.started_at.is_none() && (self.follow_dependencies(&mut spec)? || needs_build);
+        let is_plain = *request == RetryRequest::default();
+        if task.element.is_some() || (self.deferred().contains(id) && is_plain && !has_new_dependencies) {
+            return Ok(Retry { id, task, spec, new_task: None });
         }
         if task.array.is_some() && !is_plain {
             return conflict(format!(
@@ -108,24 +209,7 @@ impl TaskService {
         };
 
         self.resolve_names(&task.project, &mut spec).await?;
-        let owner = Owner { user: &user, project: &task.project }.to_string();
-        let slot = self.parts.negotiation.admission().admit(&task.project).await?;
-        let new = match self.submit_task(NewTask { job, ..NewTask::of_user(&owner, spec, Some(slot)) }).await {
-            Err(TaskError::InputMissing { path, .. }) => {
-                return conflict(format!(
-                    "the input {path:?} of task {id} has expired or was deleted: submit the task again"
-                ));
-            }
-            submitted => submitted?.task,
-        };
-
-        let records = self.read_model().records();
-        let new_id = new.id.parse().map_err(internal)?;
-        if let Ok(Some(commit)) = records.git_commit(id) {
-            records.put_git_commit(new_id, &commit);
-        }
-        self.checkpoints()?.record_retry(last, new_id).await.map_err(internal)?;
-        Ok(new)
+        Ok(Retry { id, task, spec, new_task: Some(Successor { last, job }) })
     }
 
     /// Replaces the dependencies that were retried with their retries. Returns whether there were any.

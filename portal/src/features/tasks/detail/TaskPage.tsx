@@ -11,7 +11,7 @@ import { Page } from '@/ui/Page';
 import { Loaded, NotFound } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { UrlTabs } from '@/ui/UrlTabs';
-import { cancel, mayCancel, mayEnter, mayRerun } from '../commands';
+import { cancel, mayCancel, mayEnter, mayExtend, mayRerun } from '../commands';
 import { Logs } from '../logs/Logs';
 import { OpenApp } from '../OpenApp';
 import { isBuildName } from '../parts';
@@ -22,6 +22,7 @@ import { WaitingResults } from '../storage/FullStore';
 import { arrayNameOf, hasEnded, isDeferred, isUnreachable, nameOf, taskPath, TaskStatus, type Task } from '../task';
 import { ArraySummary } from './ArraySummary';
 import './detail.css';
+import { Extend } from './Extend';
 import { RunFiles, RunTerminal } from './Inside';
 import { QuoteWarning } from './Quote';
 import { Residency } from './Residency';
@@ -61,6 +62,7 @@ function Actions({ task }: { task: Task }): ReactNode {
     <>
       {mayEnter(access, task) && <OpenApp task={task.id} app="tensorboard" />}
       {mayEnter(access, task) && <OpenApp task={task.id} app="jupyterlab" />}
+      {mayExtend(access, task) && !isBuildName(task.name) && <Extend task={task} />}
       {mayRerun(access, task) && !isBuildName(task.name) && <RunAgain task={task} />}
       {task.element &&
         task.state === 'failed' &&

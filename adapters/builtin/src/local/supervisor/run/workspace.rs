@@ -73,7 +73,7 @@ impl Supervision<'_> {
 
     /// Raises the time limit of the command, and confirms that in the run's folder.
     pub(super) fn raise_time_limit(&mut self, limit_ms: u64) {
-        if self.step != Step::Command || self.kill_at_ms.is_some() {
+        if self.step == Step::Upload || self.kill_at_ms.is_some() {
             return;
         }
 

@@ -137,6 +137,17 @@ impl Task {
         (self.need_digest, self.need) = (need.digest(), need);
     }
 
+    /// Changes the `max_runtime` with which later runs are sized, priced and placed.
+    pub(super) fn set_max_runtime(&mut self, limit_ms: u64) {
+        self.set_need(Need { max_runtime_ms: limit_ms, ..self.need.clone() });
+        self.time.limit_ms = limit_ms;
+        for range in self.sizing.iter_mut().flat_map(|sizing| &mut sizing.0) {
+            range.time.limit_ms = limit_ms;
+        }
+
+        self.limit_to_remainder();
+    }
+
     /// Returns to the smallest amounts, and forgets the declines.
     pub(super) fn reset_size(&mut self) {
         let Some(sizing) = &mut self.sizing else { return };

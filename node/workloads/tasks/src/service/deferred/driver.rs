@@ -1,13 +1,14 @@
 //! Drives the schedules of deferred tasks: reports the states of elements and dependencies to them, and performs their
 //! actions. It follows the events of all tasks while any schedule is open, and polls for what it may have missed.
 
+use crate::deferred::DeferredTask;
 use crate::negotiation::{BatchSize, TaskEntry};
 use crate::service::admit::{Candidate, Purpose};
 use crate::service::submit::Placement;
 use crate::service::{NewTask, TaskError, TaskService};
 use adapter_files::outputs::report::KEEP_UPLOADS_VARIABLE;
 use consensus_core::admission::TaskKind;
-use consensus_core::negotiation::{EventKind, TaskEvent, TaskState, read_document};
+use consensus_core::negotiation::{BUDGET_PRINCIPAL, EventKind, TaskEvent, TaskState, read_document};
 use consensus_core::schedule::{Action, Failure};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
@@ -18,6 +19,7 @@ use node_telemetry::spawn::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Interval for repeating refused actions, and for finding ends that came without an event.
@@ -43,7 +45,9 @@ async fn follow(service: &Arc<TaskService>) {
     // The first tick is immediate, and covers the events before the subscription.
     let (mut events, mut timer) = (service.watch(), tokio::time::interval(POLL_INTERVAL));
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut rights = None;
     while service.deferred().has_open() {
+        rights = rights.or_else(|| service.authority.get().map(|authority| authority.changes()));
         tokio::select! {
             () = service.deferred().has_work.notified() => {}
             event = events.recv() => match event {
@@ -51,10 +55,19 @@ async fn follow(service: &Arc<TaskService>) {
                 // The read model owns the sender, so the channel stays open.
                 Err(RecvError::Lagged(_) | RecvError::Closed) => timer.reset_immediately(),
             },
-            _ = timer.tick() => service.deferred().resume().into_iter().for_each(|id| service.observe(id)),
+            Some(()) = next_change(rights.as_mut()) => service.review_arrays(),
+            _ = timer.tick() => {
+                service.deferred().resume().into_iter().for_each(|id| service.observe(id));
+                service.review_arrays();
+            }
         }
         service.perform();
     }
+}
+
+/// Waits until someone's rights may have changed. `None` while the node is starting.
+async fn next_change(rights: Option<&mut watch::Receiver<()>>) -> Option<()> {
+    rights?.changed().await.ok()
 }
 
 /// Decides whether an action is repeated after `error`.
@@ -119,19 +132,25 @@ impl TaskService {
 
     /// Reports the state of task `id` to the schedule that has it as an element, and to those that wait for it.
     fn observe(&self, id: TaskId) {
-        let current = self
-            .deferred()
-            .read_parent(id, |task, position| (task.row.id, position, task.schedule.element(position).state));
-        if let Some((parent, position, known)) = current
+        let current = self.deferred().read_parent(id, |task, position| {
+            (task.row.id, position, task.schedule.element(position).state, task.schedule.is_withdrawn(position))
+        });
+        if let Some((parent, position, known, is_withdrawn)) = current
             && let Ok(Some(state)) = self.read_model().state(id)
             && state != known
         {
-            self.deferred().update(self.read_model(), parent, |task| {
+            let observe = |task: &mut DeferredTask| {
                 // The element may have been retried since.
                 if task.element_id(position) == id {
                     task.schedule.observe(position, state);
                 }
-            });
+            };
+            if is_withdrawn {
+                // Its next round must be on disk before its next task. The writes are synced in order.
+                self.deferred().write(self.read_model(), parent, observe);
+            } else {
+                self.deferred().update(self.read_model(), parent, observe);
+            }
         }
         self.check_dependency(id);
     }
@@ -177,11 +196,16 @@ impl TaskService {
             (task.element_id(position), task.row.principal.clone(), document, index, batch)
         });
         let Some((element, principal, document, index, batch)) = found else { return };
-        let result = self.submit_element(element, principal, &document, index.map(|index| (id, index)), batch).await;
+
+        let place = index.map(|index| (id, index));
+        let result = match self.check_release(id, position, &principal) {
+            Ok(()) => self.submit_element(element, principal, &document, place, batch).await.map_err(failure_of),
+            Err(reason) => Err(Failure::Temporary(reason)),
+        };
         self.deferred().update(self.read_model(), id, |task| {
             // Read under the lock, so that no event falls between the state and the end of the creation.
             let state = || self.read_model().state(element).ok().flatten().unwrap_or(TaskState::Pending);
-            task.schedule.created(position, result.map(|()| state()).map_err(failure_of));
+            task.schedule.created(position, result.map(|()| state()));
         });
     }
 
@@ -211,6 +235,10 @@ impl TaskService {
         };
 
         let mut spec = self.element_document(task, job, document, place).await?;
+        if let Some(limit_ms) = recorded.as_ref().and_then(|it| it.max_runtime_ms) {
+            spec.max_runtime.ms = limit_ms;
+        }
+
         let idempotency_key = crate::service::environments::replace_key(&mut spec, None);
         if let Some((array, index)) = place {
             spec.env.insert(ARRAY_INDEX_VARIABLE.to_owned(), index.to_string());
@@ -266,8 +294,10 @@ impl TaskService {
         // A single task is its own element.
         let element = self.deferred().read(id, |task| task.element_id(position)).unwrap_or(id);
         let principal = self.deferred().read_parent(element, |task, _| {
-            let by_limit = || task.schedule.has_too_many_failures().then(|| task.row.principal.clone());
-            task.row.cancelled_by.clone().or_else(by_limit)
+            let schedule = &task.schedule;
+            let by_budget = || schedule.is_unpaid().then(|| format!("{BUDGET_PRINCIPAL}the array"));
+            let is_own = schedule.has_too_many_failures() || schedule.is_withdrawn(position);
+            task.row.cancelled_by.clone().or_else(by_budget).or_else(|| is_own.then(|| task.row.principal.clone()))
         });
         let is_requested = |task: TaskEntry| task.custody.cancel.is_some();
         if let Some(principal) = principal.flatten().filter(|_| !self.find(element).is_ok_and(is_requested))

@@ -1,6 +1,7 @@
-//! Accepts, cancels and retries arrays and tasks with dependencies. `driver` submits their elements, `inputs` and `gather`
-//! turn the outputs of dependencies into inputs, and `view` renders them.
+//! Accepts, cancels and retries arrays and tasks with dependencies. `driver` submits the elements that pass `checks`,
+//! `inputs` and `gather` turn the outputs of dependencies into inputs, and `view` renders them.
 
+mod checks;
 pub(crate) mod driver;
 pub(crate) mod gather;
 pub(crate) mod inputs;
@@ -10,7 +11,7 @@ mod view;
 use super::admit::{AdmittedTask, Purpose};
 use super::ids::{new_id, time_of_id};
 use super::{NewTask, TaskError, TaskService};
-use crate::deferred::{ADMISSIONS, DeferredAdmission, DeferredTask, DeferredTasks, Row};
+use crate::deferred::{ADMISSIONS, ArrayBudget, DeferredAdmission, DeferredTask, DeferredTasks, Row};
 use crate::records::TaskRecords;
 use consensus_core::admission::Quote;
 use consensus_core::negotiation::Need;
@@ -63,7 +64,7 @@ impl TaskService {
 
         // Each element is admitted again when it is released. This refuses at once what could never run.
         let (admitted, mut reservation) = self.admit_and_approve(&new, Purpose::Keep).await?;
-        let AdmittedTask { record, document, least_need, inherited, .. } = admitted;
+        let AdmittedTask { record, document, least_need, prices, inherited, .. } = admitted;
         self.check_room(project, least_need, new.spec.job.booking.is_some()).await?;
 
         let principal = new.principal.as_str();
@@ -83,7 +84,10 @@ impl TaskService {
         self.parts.store.count_task(id, project);
         let mut batch = RecordBatch::default();
         Self::note_deferred(&mut batch, id, &inherited);
-        ADMISSIONS.put(&mut batch, &id, &DeferredAdmission { kind: record.kind, quote: record.quote, job: record.job });
+        let budget = ArrayBudget::of(&spec, &prices);
+        let admission =
+            DeferredAdmission { kind: record.kind, quote: record.quote, max_runtime_ms: None, job: record.job, budget };
+        ADMISSIONS.put(&mut batch, &id, &admission);
         if let Some(key) = new.idempotency_key.as_deref() {
             TaskRecords::put_expiring_key(&mut batch, (principal, key), id, as_submitted, submitted);
         }
