@@ -21,14 +21,15 @@ test("a submitter starts with the runs, has a short menu, and can follow the ear
   await expect(page.getByRole('heading', { level: 1 })).toHaveText('Credit notes');
 });
 
-test('builds and replicas are hidden, also if they fill a page of the API', async ({ page }) => {
+test('builds and replicas are hidden until they are asked for', async ({ page }) => {
   const real = await call('GET', '/v1/tasks:table?limit=1');
   const row = (name, more = {}) => ({ ...real.items[0], id: name, name, element: null, service: null, ...more });
-  const first = { items: [row(BUILD), row('chat-1', { service: 'chat' })], next_page_token: 'second' };
-  const second = { items: [row('env-test')], next_page_token: null };
-  await page.route('**/v1/tasks:table?*', (route) =>
-    route.fulfill({ json: { ...real, ...(route.request().url().includes('second') ? second : first) } }),
-  );
+  const own = { items: [row('env-test')], hidden: 2 };
+  const all = { items: [row(BUILD), row('chat-1', { service: 'chat' }), ...own.items], hidden: 0 };
+  await page.route('**/v1/tasks:table?*', (route) => {
+    const shown = route.request().url().includes('parts=false') ? own : all;
+    return route.fulfill({ json: { ...real, ...shown, next_page_token: null } });
+  });
 
   await openAs(page, 'submitter', '/tasks');
   await expect(page.locator('.task-name')).toHaveText(['env-test']);
@@ -71,9 +72,17 @@ test('cost is grouped by job and by user, and currencies stay apart', async ({ p
     const cost = { amount_micro: amount * 1e6, agreed_micro: 0, currency, state: 'running' };
     return { kind: 'task', id: name, name, user, project: 'browser', run_ms: 0, chip_ms: 0, cost };
   };
-  const builds = [item(BUILD, 'ann', 2), item(BUILD.replace(/0$/, '1'), 'ann', 2)];
-  const items = [item('train', 'bob', 5), item('tune', 'ann', 3), ...builds, item('abroad', 'ann', 9, 'USD')];
-  await page.route('**/v1/costs?*', (route) => route.fulfill({ json: { month: '2026-01', items } }));
+  const builds = { ...item(null, 'ann', 4), is_build: true };
+  const lists = {
+    job: [item('abroad', 'ann', 9, 'USD'), item('train', 'bob', 5), builds, item('tune', 'ann', 3)],
+    user: [item('ann', 'ann', 9, 'USD'), item('ann', 'ann', 7), item('bob', 'bob', 5)],
+  };
+  const totals = [item('', '', 12).cost, item('', '', 9, 'USD').cost];
+  await page.route('**/v1/costs?*', (route) => {
+    const query = new URL(route.request().url()).searchParams;
+    const items = lists[query.get('group_by')].filter(({ user }) => user === (query.get('user') ?? user));
+    return route.fulfill({ json: { month: '2026-01', items, totals } });
+  });
 
   await openAs(page, 'submitter', '/cost');
   const rows = page.locator('tbody tr');

@@ -91,17 +91,10 @@ test('a workspace is created, stopped, changed and removed', async ({ page }) =>
   await dialog.getByRole('button', { name: 'Stop' }).click();
   await expect(row).toContainText('Stopped');
 
-  const item = (kind, name, amount_micro) => ({ kind, name, cost: { amount_micro, currency: 'CNY' } });
-  const items = [
-    item('workspace', 'notebook', 2e6),
-    item('task', 'notebook', 9e6),
-    item('volume', 'notebook-home', 1e6),
-  ];
-  // Near the turn of a month, the page asks for two months.
-  let month;
+  const item = (id, amount_micro) => ({ id, cost: { amount_micro, currency: 'CNY' } });
   await page.route('**/v1/costs?*', (route) => {
-    month ??= route.request().url();
-    return route.fulfill({ json: { items: route.request().url() === month ? items : [] } });
+    const [workspace, home] = new URL(route.request().url()).searchParams.get('id').split(',');
+    return route.fulfill({ json: { items: [item(workspace, 2e6), item('other', 9e6), item(home, 1e6)] } });
   });
   await page.reload();
   await expect(row).toContainText('2.00 CNYHome: 1.00 CNY');

@@ -108,6 +108,9 @@ pub enum WorkspaceState {
 /// A workspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WorkspaceView {
+    /// Its id in the list of costs. A later workspace of the same name has another.
+    #[serde(default)]
+    pub id: String,
     /// Its name in its project.
     pub name: String,
     /// Its project.
@@ -122,6 +125,9 @@ pub struct WorkspaceView {
     pub region: String,
     /// The name of its home volume.
     pub volume: String,
+    /// The id of that volume.
+    #[serde(default)]
+    pub volume_id: Option<String>,
     /// What it runs on.
     pub spec: WorkspaceSpec,
     /// Its whole task document, without its name, command and home.

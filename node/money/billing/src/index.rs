@@ -1,4 +1,5 @@
-//! The index behind the filters of the receipt list: runs by side, project and state.
+//! The index behind the filters of the receipt list: runs by side, project and state. It also keeps the totals
+//! of tasks and arrays; see [`kept`].
 //!
 //! Confirmed runs are listed on disk. The others are few and change often, so they are listed in memory: a scan on disk
 //! would step over the tombstone of every run that has passed through their states.
@@ -6,15 +7,18 @@
 //! Each of billing's commits rewrites its state row, and the index stores a copy of that row in the same write. If the two
 //! differ at a start, the index is incomplete or outdated, and is built again in the background.
 
+use crate::costs::kept::{self, Settled};
 use crate::driver::Error;
 use crate::labels;
 use crate::store::{NodeStore, stored};
-use consensus_billing::run::Run;
+use consensus_billing::allocation::Subject;
+use consensus_billing::run::{Run, Side};
 use consensus_billing::store::{self, Key, ReadError, Write};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{MemberId, TaskId};
 use node_api::billing::ReceiptState;
 use node_storage::{Table, tables};
+use node_tasks::table::array_of;
 use node_telemetry::spawn::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +33,8 @@ const CONFIRMED: Table<Vec<u8>, ()> = Table::plain(tables::RECEIPT_INDEX).under(
 const UNSETTLED: Table<Vec<u8>, Entry> = Table::versioned::<1>(tables::RECEIPT_INDEX).under(b"u");
 /// Billing's state row as of the last commit that is indexed. Absent while the index is incomplete.
 const INDEXED_STATE: Table<(), Vec<u8>> = Table::plain(tables::RECEIPT_INDEX).under(b"s");
+/// Present if the totals are complete. An index of release 0.5.0 has none.
+const HAS_TOTALS: Table<(), ()> = Table::plain(tables::RECEIPT_INDEX).under(b"h");
 /// Runs that a rebuild indexes in one write, and the pause in which billing can commit.
 const BUILD_STEP: (usize, Duration) = (2_048, Duration::from_millis(10));
 
@@ -67,6 +73,9 @@ impl Scope {
 struct Entry {
     scopes: Vec<Scope>,
     state: ReceiptState,
+    /// For the purchase of an element.
+    #[serde(default)]
+    array: Option<TaskId>,
 }
 
 /// The state in which a run is listed. `None` for a purchase that has neither an award nor a receipt.
@@ -90,7 +99,7 @@ struct Memory {
 
 impl Memory {
     fn set(&mut self, key: Key, entry: Option<Entry>) {
-        let listings = |Entry { scopes, state }| scopes.into_iter().map(move |scope| (scope, state, key));
+        let listings = |Entry { scopes, state, .. }| scopes.into_iter().map(move |scope| (scope, state, key));
         for listing in self.unsettled.remove(&key).into_iter().flat_map(listings) {
             self.listed.remove(&listing);
         }
@@ -101,7 +110,7 @@ impl Memory {
     }
 
     fn load(records: &Records) -> Result<Option<Self>, Error> {
-        if INDEXED_STATE.get(records, &())? != state_row(records)? {
+        if INDEXED_STATE.get(records, &())? != state_row(records)? || !HAS_TOTALS.contains(records, &())? {
             return Ok(None);
         }
         let mut memory = Self { is_open: true, ..Self::default() };
@@ -115,6 +124,12 @@ impl Memory {
 
 fn state_row(records: &Records) -> Result<Option<Vec<u8>>, StoreError> {
     stored(store::Table::State).get(records, &Vec::new())
+}
+
+/// See [`ReceiptIndex::total`].
+pub(crate) struct KeptTotal {
+    pub settled: Vec<Settled>,
+    pub unsettled: Vec<Key>,
 }
 
 /// The index of one node. Its methods block.
@@ -152,11 +167,13 @@ impl ReceiptIndex {
     /// Commits `batch` together with the index's rows for `runs`.
     fn commit_runs(
         &self,
-        (records, memory): (&Records, &mut Memory),
+        (node, memory): (&NodeStore, &mut Memory),
         runs: impl IntoIterator<Item = (Key, Run)>,
         mut batch: RecordBatch,
     ) -> Result<(), StoreError> {
+        let records = &node.records;
         let mut changes = Vec::new();
+        let mut totals = kept::Changes::default();
         for (key, run) in runs {
             let scopes = match &run {
                 Run::Purchase(purchase) => vec![Scope::Purchases, Scope::Project(purchase.project.to_string())],
@@ -173,19 +190,39 @@ impl ReceiptIndex {
                     CONFIRMED.delete(&mut batch, &listing);
                 }
             }
-            let after = state.filter(|state| *state != ReceiptState::Confirmed).map(|state| Entry { scopes, state });
+
+            let mut array = before.and_then(|entry| entry.array);
+            if let Run::Purchase(bought) = &run
+                && Subject::of(key.0) == Subject::Task
+            {
+                array = array.or_else(|| array_of(&node.tasks, key.0.task));
+                let is_confirmed = state == Some(ReceiptState::Confirmed);
+
+                // A total that cannot be read must not stop the metering.
+                if (is_confirmed || before.is_none())
+                    && let Err(error) = totals.set(records, key.0, array, Settled::of(bought).filter(|_| is_confirmed))
+                {
+                    tracing::warn!(%error, "failed to update a task's total; the next start rebuilds the totals");
+                    HAS_TOTALS.delete(&mut batch, &());
+                }
+            }
+
+            let unsettled = state.filter(|state| *state != ReceiptState::Confirmed);
+            let after = unsettled.map(|state| Entry { scopes, state, array });
             if before != after.as_ref() {
                 UNSETTLED.set(&mut batch, &store::key_bytes(&[], key), after.as_ref());
                 changes.push((key, after));
             }
         }
+        totals.write(&mut batch);
         records.commit_blocking(batch)?;
         changes.into_iter().for_each(|(key, entry)| memory.set(key, entry));
         Ok(())
     }
 
     /// Commits `batch`, which holds billing's `writes`, and updates the index atomically with it.
-    pub fn commit(&self, records: &Records, writes: &[Write], mut batch: RecordBatch) -> Result<(), StoreError> {
+    pub fn commit(&self, node: &NodeStore, writes: &[Write], mut batch: RecordBatch) -> Result<(), StoreError> {
+        let records = &node.records;
         let (mut memory, mut runs) = (self.lock(records)?, BTreeMap::new());
         for Write { table, key, value } in writes {
             match (table, value) {
@@ -199,7 +236,7 @@ impl ReceiptIndex {
                 _ => {}
             }
         }
-        self.commit_runs((records, &mut memory), runs, batch)
+        self.commit_runs((node, &mut memory), runs, batch)
     }
 
     /// Indexes the next runs of a rebuild, and returns whether the index is complete.
@@ -215,10 +252,25 @@ impl ReceiptIndex {
         }
         if next.is_none() {
             INDEXED_STATE.set(&mut batch, &(), state_row(records)?.as_ref());
+            HAS_TOTALS.put(&mut batch, &(), &());
         }
-        self.commit_runs((records, &mut memory), runs, batch)?;
+        self.commit_runs((node, &mut memory), runs, batch)?;
         memory.building = next;
         Ok(memory.building.is_none())
+    }
+
+    /// The total of the confirmed purchases of a task or an array, and the keys of its other purchases. Both are of one
+    /// instant, so each run is in one of them. `None` while the index is being built.
+    pub fn total(&self, records: &Records, id: TaskId) -> Result<Option<KeptTotal>, StoreError> {
+        let memory = self.lock(records)?;
+        if memory.building.is_some() {
+            return Ok(None);
+        }
+
+        let near = memory.unsettled.range(kept::keys_near(id));
+        let own = near.filter(|(key, entry)| key.0.task == id || entry.array == Some(id));
+        let unsettled = own.filter(|(key, _)| key.1 == Side::Buyer).map(|(key, _)| *key).collect();
+        Ok(Some(KeptTotal { settled: kept::read(records, id)?, unsettled }))
     }
 
     /// Up to `limit` keys from `from` downwards, of the runs in one of `scopes` and in `state` if it is given. `None` while
@@ -275,4 +327,4 @@ pub(crate) async fn build(node: NodeStore, stop: &CancellationToken) {
     }
 }
 
-node_storage::stored_tables!(json: UNSETTLED; binary: CONFIRMED, INDEXED_STATE);
+node_storage::stored_tables!(json: UNSETTLED; binary: CONFIRMED, INDEXED_STATE, HAS_TOTALS);

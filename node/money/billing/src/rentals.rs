@@ -17,4 +17,10 @@ impl Accounts {
         let stored = crate::labels::note_volume(&self.store.records, volume, name, user).await;
         stored.map_err(|error| ApiError::new(Code::Internal, format!("failed to store the volume's name: {error}")))
     }
+
+    /// Stores that a volume has moved and got the id `successor`, whose total then includes its rent so far.
+    pub async fn label_move(&self, volume: TaskId, successor: TaskId) -> Result<(), ApiError> {
+        let stored = crate::labels::note_move(&self.store.records, volume, successor).await;
+        stored.map_err(|error| ApiError::new(Code::Internal, format!("failed to store the volume's move: {error}")))
+    }
 }

@@ -159,13 +159,9 @@ async fn approve(
 #[utoipa::path(get, path = "/v1/tasks/{id}/cost", tag = "billing",
     params(("id" = String, Path, description = "The task's id")),
     responses((status = 200, description = "The cost", body = TaskCostView)))]
-async fn cost(
-    Service(accounts): Service<Accounts>,
-    Service(tasks): Service<std::sync::Arc<node_tasks::service::TaskService>>,
-    Path(id): Path<String>,
-) -> Result<Json<TaskCostView>, ApiError> {
+async fn cost(Service(accounts): Service<Accounts>, Path(id): Path<String>) -> Result<Json<TaskCostView>, ApiError> {
     let task = task_id("id", &id)?;
-    let charges = accounts.query(move |accounts| tasks.charges_of(task, &|id| accounts.task_charges(id))).await?;
+    let charges = accounts.query(move |accounts| accounts.task_charges(task)).await?;
     Ok(Json(TaskCostView { totals: charges.cost }))
 }
 

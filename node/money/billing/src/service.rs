@@ -18,16 +18,13 @@ use cpi::run::RunId;
 use node_api::access::Permission::{Cost, View};
 use node_api::billing::agreement::{AgreementView, SignedStepView};
 use node_api::billing::charging::ChargingView;
-use node_api::billing::{
-    BalanceView, CostView, LedgerEntryView, Parties, ReceiptSide, ReceiptState, ReceiptView, TaskCostView, receipt_id,
-};
+use node_api::billing::{BalanceView, LedgerEntryView, Parties, ReceiptSide, ReceiptState, ReceiptView, receipt_id};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::time::rfc3339;
 use node_http::caller::Caller;
 use node_membership::known::KnownMembers;
 use node_telemetry::spawn::spawn_blocking;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -232,30 +229,6 @@ impl Accounts {
             }
             limit *= 4;
         }
-    }
-
-    pub(crate) fn cost(&self, task: TaskId) -> Result<TaskCostView, ApiError> {
-        let mut totals: BTreeMap<Currency, CostView> = BTreeMap::new();
-        for (key, row) in self.runs_of(task).map_err(internal)? {
-            let (Run::Purchase(bought), Some(view)) = (&row, self.view(key.0, &row)) else { continue };
-            // An interim receipt may include time that the reported end of the run shows to be free.
-            let is_reported =
-                !bought.receipts.is_closed() && bought.ending.is_some_and(|end| end.is_lost || end.wall_ms.is_some());
-            let until = self.estimated_until(task, bought);
-            let Some(amount) = (if is_reported { bought.estimate(until) } else { bought.cost(until) }) else {
-                continue;
-            };
-            let total = totals.entry(amount.currency().clone()).or_insert_with(|| CostView {
-                amount_micro: 0,
-                agreed_micro: 0,
-                currency: amount.currency().to_string(),
-                state: view.state,
-            });
-            total.amount_micro = total.amount_micro.saturating_add_unsigned(amount.micro());
-            total.agreed_micro = total.agreed_micro.saturating_add_unsigned(view.agreed_micro);
-            total.state = total.state.max(view.state);
-        }
-        Ok(TaskCostView { totals: totals.into_values().collect() })
     }
 
     /// What the runs of a task have cost in one currency, in millionths, apart from those that `is_left_out` accepts.

@@ -218,6 +218,8 @@ impl Datasets {
 struct ListQuery {
     /// Lists all versions of this dataset, instead of the latest version of each.
     name: Option<String>,
+    /// `false` leaves out the datasets of built environments.
+    builds: Option<bool>,
     /// The page size.
     #[param(minimum = 1, maximum = 1000, default = 50)]
     limit: Option<usize>,
@@ -242,6 +244,9 @@ async fn list(
         Some(name) => datasets.versions(project, &parse(name)?)?,
         None => VERSIONS.rows(datasets.records()).within(project).collect::<Result<_, _>>().map_err(failed)?,
     };
+    if query.builds == Some(false) {
+        entries.retain(|((_, (name, _)), _)| !node_tasks::table::is_built_dataset(name));
+    }
     if query.name.is_none() {
         entries.reverse();
         entries.dedup_by(|one, other| one.0.1.0 == other.0.1.0);

@@ -26,6 +26,7 @@ impl Services {
         let (controller, state, now) = (&entry.controller, entry.controller.state(), now_ms());
         let (load, mut view) = (self.gateway.load(&key.0, &key.1), ServiceView::default());
         (view.project, view.name, view.created_at) = (key.0.clone(), key.1.clone(), entry.created_at.clone());
+        view.id = node_tasks::table::object_id(&key.0, &key.1, &entry.created_at).to_string();
         (view.state, view.version, view.wanted) = (controller.service_state(now), state.current, state.wanted);
         (view.spec, view.previous_version) = (controller.spec().clone(), controller.previous());
         (view.spec.min_replicas, view.spec.max_replicas) = (state.min_replicas, state.max_replicas);

@@ -182,6 +182,11 @@ impl Volumes {
         self.find(project, name).ok()?.map(|owned| self.parts.members.region(owned.member))
     }
 
+    /// The id of a project's volume.
+    pub fn id_of(&self, project: &str, name: &str) -> Option<TaskId> {
+        self.find(project, name).ok()?.map(|owned| owned.id)
+    }
+
     /// Asks the regions of a project's volumes for their use, unless that is recent. Does not wait for a slow region.
     pub(crate) async fn refresh(&self, project: &str) -> Result<(), Reason> {
         let is_old =
@@ -429,6 +434,7 @@ impl Volumes {
         }
         if let Some(accounts) = &self.parts.accounts {
             accounts.label_volume(new.id, &key.1, &old.created_by).await?;
+            accounts.label_move(old.id, new.id).await?;
         }
 
         new.created_by.clone_from(&old.created_by);

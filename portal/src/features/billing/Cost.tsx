@@ -1,11 +1,11 @@
 /** What a month's money was spent on, by job, by user or by project. */
 
-import { useQuery } from '@tanstack/react-query';
+import { useQuery, type UseQueryResult } from '@tanstack/react-query';
 import { Segmented } from 'antd';
 import type { ReactNode } from 'react';
 import { Link, useLocation } from 'react-router';
 import { choices, useProjectNames } from '@/api/choices';
-import { body, http } from '@/api/client';
+import { body, http, type Schema } from '@/api/client';
 import { allPages } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { Projects } from '@/features/overview/Projects';
@@ -23,7 +23,10 @@ import { Totals } from './amounts';
 import { exact, rounded } from './currency';
 import { monthName, monthOptions } from './months';
 import { billing } from './section';
-import { grouped, isBuild, type Grouping, type Item, type Spending } from './spending';
+
+type Item = Schema['SpendingItem'];
+type Spending = Schema['SpendingView'];
+type Grouping = 'job' | 'user' | 'project';
 
 const t = texts({
   title: ['Cost', '费用'],
@@ -68,20 +71,34 @@ const MORE = ['', '/budgets', '/prepaid', '/approvals', '/bookings', '/receipts'
 const REFRESH_MS = 30_000;
 const HOUR_MS = 3_600_000;
 
-async function readMonth(month?: string, project?: string): Promise<{ month: string; items: Item[] }> {
-  // Without `month`, only the response names it: the region's time zone decides which is the current one.
-  let named = month;
-
-  const items = await allPages(async (page) => {
-    const data = await body(http.GET('/v1/costs', { params: { query: { month: named, project, ...page } } }));
-    named = data.month;
-    return { data };
-  });
-  return { month: named ?? '', items };
+interface Selection {
+  month?: string;
+  project?: string;
+  user?: string;
+  group_by: Grouping;
 }
 
-function amountsOf(items: Item[]): [string, number][] {
-  return items.map(({ cost }) => [cost.currency, cost.amount_micro]);
+async function readMonth(selection: Selection): Promise<Spending> {
+  const read = (page: { month?: string; limit: number; page_token?: string }): Promise<Spending> =>
+    body(http.GET('/v1/costs', { params: { query: { ...selection, ...page } } }));
+
+  const first = await read({ limit: 1000 });
+  const second = first.next_page_token;
+  if (!second) return first;
+
+  // The month may end between two pages.
+  const rest = await allPages(async ({ limit, page_token }) => ({
+    data: await read({ month: first.month, limit, page_token: page_token ?? second }),
+  }));
+  return { ...first, items: [...first.items, ...rest] };
+}
+
+function useMonth(selection: Selection): UseQueryResult<Spending> {
+  return useQuery({
+    queryKey: ['spending', selection],
+    queryFn: () => readMonth(selection),
+    refetchInterval: REFRESH_MS,
+  });
 }
 
 function pathOf({ kind, id, project }: Item): string | undefined {
@@ -97,7 +114,7 @@ function nameOf({ kind, name, id }: Item): string {
 
 function Job({ item }: { item: Item }): ReactNode {
   const { can } = useAccess();
-  const isBuilds = isBuild(item);
+  const isBuilds = item.is_build;
   const name = isBuilds ? t.builds : nameOf(item);
   const path = !isBuilds && can('view', item.project) && pathOf(item);
 
@@ -120,17 +137,18 @@ function Spender({ item, by }: { item: Item; by: 'user' | 'project' }): ReactNod
   return <Link to={`?${search}`}>{name}</Link>;
 }
 
-function Groups({ items, by }: { items: Item[]; by: Grouping }): ReactNode {
-  const totals = new Map<string, number>();
-  for (const [currency, micro] of amountsOf(items)) totals.set(currency, (totals.get(currency) ?? 0) + micro);
+function Groups({ spending, by }: { spending: Spending; by: Grouping }): ReactNode {
+  // Within each currency, the most expensive stays first.
+  const rows = [...spending.items].sort((a, b) => a.cost.currency.localeCompare(b.cost.currency));
 
-  const spender = (field: 'user' | 'project'): Column<Spending> => ({
+  const spender = (field: 'user' | 'project'): Column<Item> => ({
     title: common[field],
     secondary: field !== by,
-    cell: ({ item }) => <Spender item={item} by={field} />,
+    cell: (item) => <Spender item={item} by={field} />,
   });
-  const share = ({ item, micro }: Spending): ReactNode => {
-    const part = micro / (totals.get(item.cost.currency) ?? 0);
+  const share = ({ cost }: Item): ReactNode => {
+    const total = spending.totals.find(({ currency }) => currency === cost.currency)?.amount_micro;
+    const part = total ? cost.amount_micro / total : 0;
     return (
       <div className="share">
         <Meter share={part} label={t.share} />
@@ -140,27 +158,27 @@ function Groups({ items, by }: { items: Item[]; by: Grouping }): ReactNode {
   };
 
   return (
-    <Rows<Spending>
+    <Rows<Item>
       label={groupings.label(by)}
-      rows={grouped(items, by)}
-      rowKey={({ key }) => key}
+      rows={rows}
+      rowKey={({ project, kind, id, name, user, cost }) => JSON.stringify([project, kind, id, name, user, cost.currency])}
       empty={<Notice title={t.empty} />}
       columns={[
-        by === 'job' && { title: t.job, cell: ({ item }) => <Job item={item} /> },
+        by === 'job' && { title: t.job, cell: (item) => <Job item={item} /> },
         spender(by === 'project' ? 'project' : 'user'),
-        by === 'job' && { title: t.time, align: 'right', secondary: true, cell: ({ runMs }) => duration(runMs) },
+        by === 'job' && { title: t.time, align: 'right', secondary: true, cell: ({ run_ms }) => duration(run_ms) },
         {
           title: t.chipHours,
           align: 'right',
           secondary: true,
-          cell: ({ chipMs }) => (chipMs > 0 ? number(chipMs / HOUR_MS) : MISSING),
+          cell: ({ chip_ms }) => (chip_ms > 0 ? number(chip_ms / HOUR_MS) : MISSING),
         },
         { title: t.share, secondary: true, cell: share },
         {
           title: t.title,
           align: 'right',
-          cell: ({ item: { cost }, micro }) => (
-            <span title={exact(micro, cost.currency)}>{rounded(micro, cost.currency)}</span>
+          cell: ({ cost: { amount_micro, currency } }) => (
+            <span title={exact(amount_micro, currency)}>{rounded(amount_micro, currency)}</span>
           ),
         },
       ]}
@@ -190,19 +208,15 @@ export default function Cost(): ReactNode {
   const projects = useProjectNames().filter((name) => access.can('cost', name));
   const by = groupings.parse(params.by) ?? 'job';
 
-  const query = useQuery({
-    queryKey: ['spending', { month, project }],
-    queryFn: () => readMonth(month, project),
-    refetchInterval: REFRESH_MS,
-  });
-  const all = query.data?.items ?? [];
-  const itemsOf = (name?: string): Item[] => all.filter((item) => !name || item.user === name);
-  const users = all.flatMap((item) => item.user ?? []).sort();
+  const query = useMonth({ month, project, user, group_by: by });
+  const byUser = useMonth({ month, project, group_by: 'user' }).data?.items;
+  const users = (byUser ?? []).flatMap((item) => item.user ?? []).sort();
+  const own = byUser?.filter((item) => item.user === access.user).map(({ cost }) => cost);
 
-  const total = (label: string, name?: string): ReactNode => (
+  const total = (label: string, totals?: Spending['totals'], name?: string): ReactNode => (
     <Stat
       label={label}
-      value={query.data ? <Totals amounts={amountsOf(itemsOf(name))} /> : MISSING}
+      value={totals ? <Totals amounts={totals.map((cost) => [cost.currency, cost.amount_micro])} /> : MISSING}
       note={query.data && [monthName(query.data.month), project, name].filter(Boolean).join(' · ')}
     />
   );
@@ -211,8 +225,8 @@ export default function Cost(): ReactNode {
   return (
     <Page title={t.title} description={t.about} actions={months}>
       <div className="stats">
-        {total(common.total, user)}
-        {!user && access.canAnywhere('submit') && total(t.own, access.user)}
+        {total(common.total, query.data?.totals, user)}
+        {!user && access.canAnywhere('submit') && total(t.own, own, access.user)}
       </div>
       <Panel flush>
         <div className="toolbar">
@@ -225,7 +239,7 @@ export default function Cost(): ReactNode {
           <SelectFilter name="project" label={common.project} options={choices(projects)} />
           <SelectFilter name="user" label={common.user} options={choices(users)} />
         </div>
-        <Loaded query={query}>{() => <Groups items={itemsOf(user)} by={by} />}</Loaded>
+        <Loaded query={query}>{(spending) => <Groups spending={spending} by={by} />}</Loaded>
       </Panel>
       {!access.isStaff && access.canAnywhere('submit') && <Projects />}
       {!access.isStaff && <MorePages />}

@@ -58,7 +58,7 @@ class TaskRow(Task):
 
 @dataclass(frozen=True)
 class Spending:
-    """What a task, array, service, workspace, volume, machine or reservation has cost in a month."""
+    """What a task, array, service, workspace, volume, machine or reservation has cost, or a user or project."""
 
     kind: str
     name: str | None
@@ -91,7 +91,7 @@ class TableCalls:
         `sort` is `time`, `cost`, `chips`, or the name of a metric or parameter. After `-`, the highest comes first.
         """
         params = {"name": name, "state": state, "array": array and _id(array), "service": service, "order_by": sort}
-        for page in self._pages("/v1/tasks:table", params):
+        for page in self._pages("/v1/tasks:table", {**params, "sums": "false"}):
             if page["truncated"] and not page.get("next_page_token"):
                 logging.getLogger("causeway").warning("only the newest of %d tasks were sorted", page["total"])
             yield from map(TaskRow.parse, page["items"])
@@ -104,9 +104,14 @@ class TableCalls:
         """Returns what a task, or all elements of an array, have cost so far."""
         return _cost(self._connection.call("GET", f"/v1/tasks/{quote(_id(task), safe='')}/cost")["totals"])
 
-    def spending(self, month: str | None = None, *, user: str | None = None) -> Iterator[Spending]:
-        """Yields what money was spent on in this month, or in one like "2026-01". The most expensive comes first."""
-        for page in self._pages("/v1/costs", {"month": month, "user": user}):
+    def spending(
+        self, month: str | None = None, *, user: str | None = None, group_by: str | None = None
+    ) -> Iterator[Spending]:
+        """Yields what money was spent on in this month, in one like "2026-01", or in "all", the most expensive first.
+
+        There is one item for each object and user, unless `group_by` is "object", "user" or "project".
+        """
+        for page in self._pages("/v1/costs", {"month": month, "user": user, "group_by": group_by}):
             yield from map(Spending.parse, page["items"])
 
     def _pages(self, path: str, params: Json) -> Iterator[Json]:

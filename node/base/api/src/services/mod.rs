@@ -202,6 +202,9 @@ pub struct ServiceVersion {
 /// A service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ServiceView {
+    /// Its id in the list of costs. A later service of the same name has another.
+    #[serde(default)]
+    pub id: String,
     /// Its name in its project.
     pub name: String,
     /// Its project.

@@ -67,10 +67,13 @@ pub struct TaskTable {
     pub next_page_token: Option<String>,
     /// The number of tasks that match.
     pub total: u64,
-    /// With `order_by`, `array` or `service`, the sums over all pages. Otherwise those of this page.
+    /// The sums over all pages.
     pub sums: TaskSums,
-    /// Whether only the newest 10,000 of the matching tasks were sorted and summed.
+    /// Whether only the newest 10,000 of the matching tasks were sorted.
     pub truncated: bool,
+    /// The number of builds and replicas that `parts=false` has left out, on all pages.
+    #[serde(default)]
+    pub hidden: u64,
 }
 
 /// Sums over some tasks.
@@ -86,10 +89,27 @@ pub struct TaskSums {
     pub cost: Vec<CostView>,
 }
 
-/// What this region's projects have spent in a month.
+/// What the items of a list of costs stand for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum SpendingGroup {
+    /// What one user has spent on one object.
+    #[default]
+    Item,
+    /// Like `item`, with all of a user's builds in a project as one.
+    Job,
+    /// What all users have spent on one object. The copies of a dataset are one, named `data:NAME`.
+    Object,
+    /// What one user has spent.
+    User,
+    /// What one project has spent.
+    Project,
+}
+
+/// What this region's projects have spent in a month, or in all.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SpendingView {
-    /// The month, such as `2026-01`.
+    /// The month, such as `2026-01`, or `all`.
     pub month: String,
     /// The most expensive first.
     pub items: Vec<SpendingItem>,
@@ -100,29 +120,39 @@ pub struct SpendingView {
     pub total: u64,
     /// Their sum in each currency.
     pub totals: Vec<CostView>,
+    /// The sum of their times.
+    #[serde(default)]
+    pub run_ms: u64,
+    /// The sum of their times, each multiplied by the number of chips.
+    #[serde(default)]
+    pub chip_ms: u64,
     /// The time zone in which this region's budgets count a month. Here, each provider's month ends in its own.
     #[serde(default)]
     pub budget_time_zone: Option<String>,
 }
 
-/// What one thing has cost in a month, in one currency.
+/// What one thing has cost, in one currency.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SpendingItem {
-    /// `task`, `array`, `service`, `workspace`, `volume` (also stored datasets), `machine` or `reservation`.
+    /// `task`, `array`, `service`, `workspace`, `volume` (also stored datasets), `machine` or `reservation`; or
+    /// `user` or `project` if the list is grouped so.
     pub kind: String,
     /// Its name, if it has one.
     pub name: Option<String>,
-    /// Its id. Null for a service or a workspace.
+    /// Its id. Null for a group, and for a service or a workspace that was removed before release 0.6.0.
     pub id: Option<String>,
-    /// The project that pays.
+    /// Whether it is the build of an environment.
+    #[serde(default)]
+    pub is_build: bool,
+    /// The project that pays. Empty if several do.
     pub project: String,
-    /// Who submitted or ordered it.
+    /// Who submitted or ordered it. Null if that is not known, or several did.
     pub user: Option<String>,
     /// The time that is charged.
     pub run_ms: u64,
     /// That time multiplied by the number of chips.
     pub chip_ms: u64,
-    /// The amount, before the rebates, credit notes and tax of an invoice.
+    /// The amount after credit notes, and before the rebates and tax of an invoice.
     pub cost: CostView,
 }
 

@@ -2,12 +2,11 @@
 
 use crate::money::{amount, totals_text};
 use crate::output::{Column, Kind, column, wide};
-use crate::owner::totals::Charges;
+use crate::owner::totals::lifetime_costs;
 use crate::owner::work::{Rates, Scope, Subject, list_all};
 use crate::{CliError, Client, Context, Exit};
-use jiff::Timestamp;
 use node_api::access::Permission;
-use node_api::billing::CostView;
+use node_api::billing::{CostView, ReceiptState};
 use node_api::bookings::{BookingState, BookingView};
 use node_api::datasets::DatasetView;
 use node_api::tasks::table::SpendingItem;
@@ -32,7 +31,7 @@ struct Line {
     /// The kind, name, id, state, user, project and notes.
     item: Value,
     rates: Rates,
-    /// So far, as `cost NAME` shows it.
+    /// So far, without a home or builds.
     cost: Vec<CostView>,
 }
 
@@ -91,37 +90,42 @@ fn rate(currency: &str, hour_micro: u64) -> Rates {
 
 async fn lines_of(context: &Context, scope: &Scope, project: &str) -> Result<Vec<Line>, CliError> {
     let client = context.client()?.in_project(Some(project.to_owned()));
-    let now = context.output.now;
-    let mut charges = Charges::new(client.clone(), Some(project.to_owned()), now);
+    let kinds = "service,workspace,machine,volume,reservation".to_owned();
+    let charged = lifetime_costs(&client, vec![("project", Some(project.to_owned())), ("kind", Some(kinds))]).await?;
+    let charges = &charged.items[..];
 
     let mut lines = Vec::new();
     for work in scope.work(context, project).await? {
         let cost = match &work.subject {
             Subject::Task(row) => row.cost.as_ref().map(|cost| cost.totals.clone()).unwrap_or_default(),
-            Subject::Owner(owner) => owner.charged(&mut charges).await?.cost,
+            Subject::Owner(owner) => cost_of(charges, owner.id().unwrap_or_default()),
         };
         lines.push(Line { item: work.item(), rates: work.rates, cost });
     }
 
-    lines.extend(volumes(&client, &mut charges).await?);
-    lines.extend(datasets(&client, &mut charges, now).await?);
-    lines.extend(bookings(&client, &mut charges, project, now).await?);
+    lines.extend(volumes(&client, charges).await?);
+    lines.extend(datasets(&client, charges).await?);
+    lines.extend(bookings(&client, charges, project).await?);
 
-    if !scope.may_use_machines(project) && !charges.find(now, |item| item.kind == "machine").await?.is_empty() {
+    let is_open_machine = |item: &SpendingItem| item.kind == "machine" && item.cost.state != ReceiptState::Confirmed;
+    if !scope.may_use_machines(project) && charges.iter().any(is_open_machine) {
         let warning = format!("the machines of project {project} are left out: you lack the permission `machines`");
         context.output.warn_always(&warning);
     }
     Ok(lines)
 }
 
-async fn volumes(client: &Client, charges: &mut Charges) -> Result<Vec<Line>, CliError> {
+/// The total of the object with this id, in each currency.
+fn cost_of(charges: &[SpendingItem], id: &str) -> Vec<CostView> {
+    charges.iter().filter(|item| item.id.as_deref() == Some(id)).map(|item| item.cost.clone()).collect()
+}
+
+async fn volumes(client: &Client, charges: &[SpendingItem]) -> Result<Vec<Line>, CliError> {
     let page = list_all::<VolumeView>(client, "/v1/volumes", Vec::new()).await?;
 
     let mut lines = Vec::new();
     for volume in page.items.iter().filter(|volume| volume.state == VolumeState::Ready && volume.price_hour_micro > 0) {
-        // A move gives it another id.
-        let is_own = |item: &SpendingItem| item.kind == "volume" && item.name.as_ref() == Some(&volume.name);
-        let cost = charges.sum(&volume.created_at, is_own).await?.cost;
+        let cost = cost_of(charges, &volume.id);
 
         let item = json!({
             "kind": "volume", "name": volume.name, "id": volume.id, "state": volume.state.name(),
@@ -133,18 +137,16 @@ async fn volumes(client: &Client, charges: &mut Charges) -> Result<Vec<Line>, Cl
     Ok(lines)
 }
 
-/// The dataset of a charge that is named `data:NAME@VERSION`.
+/// The dataset of a charge that is named `data:NAME`.
 fn dataset_of(item: &SpendingItem) -> Option<&str> {
-    let reference = item.name.as_deref()?.strip_prefix("data:").filter(|_| item.kind == "volume")?;
-    Some(reference.split_once('@')?.0)
+    item.name.as_deref()?.strip_prefix("data:").filter(|_| item.kind == "volume")
 }
 
 /// One line for each dataset with copies that other regions charge for. The list of datasets has only their latest
-/// versions, so the recent charges name the candidates.
-async fn datasets(client: &Client, charges: &mut Charges, now: Timestamp) -> Result<Vec<Line>, CliError> {
-    let charged = charges.find(now, |item| dataset_of(item).is_some()).await?;
+/// versions, so the charges name the candidates.
+async fn datasets(client: &Client, charges: &[SpendingItem]) -> Result<Vec<Line>, CliError> {
     let latest = list_all::<DatasetView>(client, "/v1/datasets", Vec::new()).await?;
-    let charged: BTreeSet<&str> = charged.iter().filter_map(dataset_of).collect();
+    let charged: BTreeSet<&str> = charges.iter().filter_map(dataset_of).collect();
 
     let mut lines = Vec::new();
     for dataset in latest.items.iter().filter(|it| !it.charges.is_empty() || charged.contains(it.name.as_str())) {
@@ -160,10 +162,12 @@ async fn datasets(client: &Client, charges: &mut Charges, now: Timestamp) -> Res
             rates.add(&copy.currency, copy.price_hour_micro);
             regions.insert(copy.region.as_str());
         }
-        let Some(oldest) = versions.items.first().filter(|_| !regions.is_empty()) else { continue };
+        if regions.is_empty() {
+            continue;
+        }
 
-        let is_own = |item: &SpendingItem| dataset_of(item) == Some(dataset.name.as_str());
-        let cost = charges.sum(&oldest.created_at, is_own).await?.cost;
+        let own = charges.iter().filter(|item| dataset_of(item) == Some(dataset.name.as_str()));
+        let cost = own.map(|item| item.cost.clone()).collect();
         let item = json!({
             "kind": "dataset", "name": dataset.name, "id": null, "state": dataset.state,
             "user": dataset.created_by, "project": dataset.project,
@@ -175,21 +179,16 @@ async fn datasets(client: &Client, charges: &mut Charges, now: Timestamp) -> Res
 }
 
 /// Tasks on a booking are free, because it is charged.
-async fn bookings(
-    client: &Client,
-    charges: &mut Charges,
-    project: &str,
-    now: Timestamp,
-) -> Result<Vec<Line>, CliError> {
+async fn bookings(client: &Client, charges: &[SpendingItem], project: &str) -> Result<Vec<Line>, CliError> {
     let page = list_all::<BookingView>(client, "/v1/bookings", Vec::new()).await?;
     let is_listed = |it: &&BookingView| it.state == BookingState::Active && it.project.as_deref() == Some(project);
 
     let mut lines = Vec::new();
     for booking in page.items.iter().filter(is_listed) {
         let terms = &booking.terms;
-        let is_own = |item: &SpendingItem| item.id.as_ref() == Some(&booking.id);
-        let cost = charges.sum(&terms.from, is_own).await?.cost;
-        let user = charges.find(now, is_own).await?.into_iter().find_map(|item| item.user);
+        let cost = cost_of(charges, &booking.id);
+        let user =
+            charges.iter().find(|item| item.id.as_ref() == Some(&booking.id)).and_then(|item| item.user.as_ref());
 
         let item = json!({
             "kind": "booking", "name": booking.name, "id": booking.id, "state": "active",

@@ -1,14 +1,10 @@
 //! Resolves the name that `ps` and `cost` are given.
 
-use super::totals::Charges;
+use super::totals::lifetime_costs;
 use super::{Owner, OwnerKind};
 use crate::{CliError, Client, Context, Exit, Reply, encode};
-use jiff::SignedDuration;
-use node_api::tasks::table::{SpendingItem, TaskRow};
+use node_api::tasks::table::TaskRow;
 use serde_json::{Value, json};
-
-/// Something that was removed is found if it was charged this recently.
-const REMOVED_AGE_MAX: SignedDuration = SignedDuration::from_hours(31 * 24);
 
 /// What a name stands for.
 pub(crate) enum Named {
@@ -18,7 +14,7 @@ pub(crate) enum Named {
 }
 
 impl Named {
-    /// Finds the task with this id, short id or name. Otherwise finds the owner, even if it was removed recently.
+    /// Finds the task with this id, short id or name. Otherwise finds the owner, even if it was removed.
     pub async fn find(context: &Context, name: &str) -> Result<Self, CliError> {
         let path = format!("/v1/tasks/{}/row", encode(name));
         let error = match context.client()?.get_as::<TaskRow>(&path, Vec::new()).await {
@@ -27,7 +23,10 @@ impl Named {
         };
 
         match Owner::instead_of_task(context, name, error).await {
-            Err(error) if error.exit() == Exit::NotFound => removed(context, name).await.map(Self::Owner).ok_or(error),
+            Err(error) if error.exit() == Exit::NotFound => {
+                let owner = removed(&context.client()?, context.project(), name, &OwnerKind::ALL).await;
+                owner.map(Self::Owner).ok_or(error)
+            }
             found => found.map(Self::Owner),
         }
     }
@@ -41,12 +40,15 @@ impl Named {
 
         let client = context.client()?.in_project(Some(task.project.clone()));
         let workspace = match Owner::get(&client, OwnerKind::Workspace, name).await? {
-            Some(workspace) => Some(workspace).filter(|workspace| workspace.view["task"] == task.id.as_str()),
-            None if has_home(&client, &task.id, name).await => {
+            Some(workspace) if workspace.view["task"] == task.id.as_str() => Some(workspace),
+            _ if !has_home(&client, &task.id, name).await => None,
+            // The run is one of an earlier workspace with this name.
+            Some(workspace) => Some(workspace),
+            None => {
                 let view = json!({ "name": name, "project": task.project, "state": "removed" });
-                Some(Owner::new(OwnerKind::Workspace, view))
+                let found = removed(&client, Some(task.project.clone()), name, &[OwnerKind::Workspace]).await;
+                Some(found.unwrap_or_else(|| Owner::new(OwnerKind::Workspace, view)))
             }
-            None => None,
         };
         Ok(workspace.map_or(self, Self::Owner))
     }
@@ -60,16 +62,14 @@ async fn has_home(client: &Client, task: &str, name: &str) -> bool {
     view["document"]["volumes"].as_array().is_some_and(|volumes| volumes.iter().any(is_home))
 }
 
-/// The owner of this name that only the list of costs still has.
-async fn removed(context: &Context, name: &str) -> Option<Owner> {
-    let kind_of = |item: &SpendingItem| OwnerKind::ALL.into_iter().find(|kind| kind.noun() == item.kind);
-    let is_named = |item: &SpendingItem| item.name.as_deref() == Some(name) && kind_of(item).is_some();
+/// The latest owner of this name that only the list of costs still has.
+async fn removed(client: &Client, project: Option<String>, name: &str, kinds: &[OwnerKind]) -> Option<Owner> {
+    let nouns: Vec<&str> = kinds.iter().map(|kind| kind.noun()).collect();
+    let filter = vec![("project", project), ("kind", Some(nouns.join(","))), ("name", Some(name.to_owned()))];
+    let found = lifetime_costs(client, filter).await.ok()?;
 
-    let since = context.output.now - REMOVED_AGE_MAX;
-    let mut charges = Charges::new(context.client().ok()?, context.project(), context.output.now);
-    let found = charges.find(since, is_named).await.ok()?;
-
-    let item = found.first()?;
-    let view = json!({ "name": name, "project": item.project, "state": "removed", "created_at": since.to_string() });
-    Some(Owner::new(kind_of(item)?, view))
+    // An id begins with the time.
+    let item = found.items.iter().max_by_key(|item| &item.id)?;
+    let kind = kinds.iter().find(|kind| kind.noun() == item.kind)?;
+    Some(Owner::new(*kind, json!({ "id": item.id, "name": name, "project": item.project, "state": "removed" })))
 }

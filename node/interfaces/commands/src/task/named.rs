@@ -1,4 +1,4 @@
-//! `ps NAME`: the runs of one task, array, service, workspace or machine, with the totals that `cost NAME` shows.
+//! `ps NAME`: the runs of one task, array, service, workspace or machine, with their totals.
 
 use super::COLUMNS;
 use super::table::{self, TableArgs, figures_text, time_text};
@@ -30,7 +30,7 @@ pub(super) async fn run(context: &Context, name: &str, arguments: TableArgs) -> 
 
     match Named::find(context, name).await?.or_workspace(context, name).await? {
         Named::Task(row) if row.task.array.is_some() => {
-            query.push(("array", Some(row.task.id.clone())));
+            query.extend([("array", Some(row.task.id.clone())), ("sums", Some("false".to_owned()))]);
             let elements = client.list("/v1/tasks:table", query, list.all).await?;
 
             print(context, elements, sums_of(&row), &format!("array {} ({})", row.task.name, row.task.state))?;
@@ -43,7 +43,7 @@ pub(super) async fn run(context: &Context, name: &str, arguments: TableArgs) -> 
             warn_of_service(context, name).await;
         }
         Named::Owner(owner) => {
-            let sums = match owner.total(&client, context.output.now).await {
+            let sums = match owner.total(&client).await {
                 Err(error) if error.exit() == Exit::Denied => owner.stored_total(&client).await?,
                 sums => sums?,
             };

@@ -74,9 +74,12 @@ pub(super) async fn run(context: &Context, arguments: TableArgs) -> Result<(), C
         let mut query = query.clone();
         query.extend([("service", compare.service), ("order_by", compare.sort)]);
 
+        let has_sums = is_compared || array.is_some();
+        query.push(("sums", Some(has_sums.to_string())));
+
         let page = client.list("/v1/tasks:table", query, list.all).await?;
         if is_table {
-            return print(output, Reply::parse(page)?, is_compared || array.is_some());
+            return print(output, Reply::parse(page)?, has_sums);
         }
         return output.list(&page, COLUMNS, "id");
     }
@@ -100,7 +103,7 @@ pub(super) fn print(output: &Output, table: Reply<TaskTable>, has_sums: bool) ->
         output.say(sums_text(&table.sums));
     }
     if table.truncated {
-        output.say("only the newest 10000 tasks were sorted and summed; narrow the list with --name or --state");
+        output.say("only the newest 10000 tasks were sorted; narrow the list with --name or --state");
     }
     Ok(())
 }

@@ -1,72 +1,65 @@
-//! What money was spent on: a task's charges, and a month's costs by task, array, service and volume.
+//! What money was spent on: the charges of a task or an array, and the list of costs.
 
+pub(crate) mod kept;
 mod routes;
+mod spending;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use routes::router;
 
 use crate::inbox::now;
-use crate::index::state_of;
-use crate::labels;
-use crate::service::{Accounts, Filter, SCAN_ROWS, bad_token, internal};
+use crate::index::{KeptTotal, state_of};
+use crate::service::{Accounts, internal};
 use consensus_base::time::Timestamp;
-use consensus_billing::allocation::Subject;
-use consensus_billing::period::Period;
-use consensus_billing::rental::kind_of;
-use consensus_billing::run::{Purchase, Run};
+use consensus_billing::run::{Purchase, Run, Side};
 use consensus_billing::store::{self, Key};
 use consensus_core::negotiation::EventKind;
 use cpi::ids::TaskId;
-use node_api::access::Permission;
+use cpi::run::RunId;
 use node_api::billing::statement::saturate;
-use node_api::billing::{CostView, ReceiptSide, ReceiptState};
-use node_api::page::PageRequest;
+use node_api::billing::{CostView, ReceiptState};
 use node_api::problem::ApiError;
-use node_api::tasks::table::{SpendingItem, SpendingView, add_cost};
-use node_http::caller::Caller;
-use node_tasks::service::TaskService;
-use node_tasks::table::{Charges, TaskGroup};
-use routes::SpendingQuery;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The states of runs that may have cost more than both parties have signed.
-const UNSETTLED: [ReceiptState; 4] =
-    [ReceiptState::Running, ReceiptState::Interim, ReceiptState::Unconfirmed, ReceiptState::Disputed];
+use node_tasks::table::{Charges, array_of};
 
 /// How many of a task's latest events are searched for its freeze. A frozen run causes few.
 const EVENTS_SEARCHED: u32 = 16;
 
-/// The part of a run that falls into one month.
-struct Share {
-    cost: CostView,
-    run_ms: u64,
+/// `run_ms` multiplied by the run's number of chips, if that is known.
+fn chip_ms(bought: &Purchase, run_ms: u64) -> Option<u64> {
+    let awarded = bought.award.as_ref().and_then(|award| award.quantity.as_ref());
+    let quantity = bought.receipts.agreed().map(|receipt| &receipt.quantity).or(awarded)?;
+    Some(run_ms.saturating_mul(quantity.chip_milli) / 1000)
 }
 
-/// What both parties have signed for `month`. The current month also has the buyer's estimate of the rest, up to `until`.
-fn share_of(
-    bought: &Purchase,
-    state: ReceiptState,
-    month: Period,
-    is_current: bool,
-    until: Timestamp,
-) -> Option<Share> {
-    let total = bought.cost(until)?;
+/// What a run has cost up to `until`, in all months.
+fn run_charges(bought: &Purchase, state: ReceiptState, until: Timestamp) -> Charges {
     let agreed = bought.receipts.agreed();
-    let charges = || agreed.into_iter().flat_map(|receipt| receipt.charges());
 
-    let signed = charges().find(|charge| charge.period == month).map(|charge| charge.sums);
-    let agreed_micro = signed.as_ref().map_or(0, |sums| sums.amount_micro);
-    let mut amount_micro = agreed_micro;
-    let mut run_ms = signed.as_ref().map_or(0, |sums| sums.billed_ms);
+    // An interim receipt may include time that the reported end of the run shows to be free.
+    let is_reported =
+        !bought.receipts.is_closed() && bought.ending.is_some_and(|end| end.is_lost || end.wall_ms.is_some());
+    let amount = if is_reported { bought.estimate(until) } else { bought.cost(until) };
+    let cost = amount.map(|amount| CostView {
+        amount_micro: saturate(amount.micro().into()),
+        agreed_micro: saturate(agreed.map_or(0, |receipt| receipt.amount.micro()).into()),
+        currency: amount.currency().to_string(),
+        state,
+    });
 
-    if is_current && state != ReceiptState::Confirmed {
-        let billed_ms: i128 = charges().map(|charge| charge.sums.billed_ms).sum();
-        amount_micro += i128::from(total.micro().saturating_sub(agreed.map_or(0, |receipt| receipt.amount.micro())));
-        run_ms += (i128::from(bought.estimated_ms(until)) - billed_ms).max(0);
+    // As in a month's costs. The buyer's own record of a lost run lacks time that both have signed for.
+    let signed = agreed.into_iter().flat_map(|receipt| receipt.charges());
+    let billed_ms = u64::try_from(signed.map(|charge| charge.sums.billed_ms).sum::<i128>()).unwrap_or(0);
+    let is_final = state == ReceiptState::Confirmed && billed_ms > 0;
+    let run_ms = if is_final { billed_ms } else { billed_ms.max(bought.estimated_ms(until)) };
+
+    let with_chips = agreed.filter(|receipt| receipt.quantity.chip_milli > 0);
+    Charges {
+        cost: cost.into_iter().collect(),
+        run_ms: Some(run_ms),
+        chip_ms: chip_ms(bought, run_ms),
+        chip_model: with_chips.and_then(|receipt| Some(receipt.basis.as_ref()?.chip.as_ref()?.model.to_string())),
     }
-
-    let currency = total.currency().to_string();
-    let cost = CostView { amount_micro: saturate(amount_micro), agreed_micro: saturate(agreed_micro), currency, state };
-    (amount_micro != 0).then(|| Share { cost, run_ms: u64::try_from(run_ms).unwrap_or(0) })
 }
 
 impl Accounts {
@@ -94,152 +87,65 @@ impl Accounts {
         frozen_at.into_iter().chain(stopped_by).min()
     }
 
-    pub(crate) fn task_charges(&self, task: TaskId) -> Result<Charges, ApiError> {
-        let mut charges = Charges { cost: self.cost(task)?.totals, ..Charges::default() };
-        for (_, row) in self.runs_of(task).map_err(internal)? {
-            let is_confirmed = state_of(&row) == Some(ReceiptState::Confirmed);
-            let Run::Purchase(bought) = row else { continue };
+    /// What a task, or all elements of an array in every round, were charged.
+    pub(crate) fn task_charges(&self, id: TaskId) -> Result<Charges, ApiError> {
+        let total = self.kept_total(id)?;
 
-            // As in a month's costs. The buyer's own record of a lost run lacks time that both have signed for.
-            let signed = bought.receipts.agreed().into_iter().flat_map(|receipt| receipt.charges());
-            let billed_ms = u64::try_from(signed.map(|charge| charge.sums.billed_ms).sum::<i128>()).unwrap_or(0);
-            let estimated_ms = bought.estimated_ms(self.estimated_until(task, &bought));
-            let run_ms = if is_confirmed && billed_ms > 0 { billed_ms } else { billed_ms.max(estimated_ms) };
-            charges.run_ms = Some(charges.run_ms.unwrap_or(0).saturating_add(run_ms));
-
-            let receipt = bought.receipts.agreed().filter(|receipt| receipt.quantity.chip_milli > 0);
-            let model = receipt.and_then(|receipt| Some(receipt.basis.as_ref()?.chip.as_ref()?.model.to_string()));
-            charges.chip_model = charges.chip_model.or(model);
+        let mut charges = Charges::default();
+        total.settled.into_iter().for_each(|settled| charges.add(settled.charges()));
+        for key in total.unsettled {
+            let Some(row) = store::run(&self.store, key).map_err(internal)? else { continue };
+            if let (Run::Purchase(bought), Some(state)) = (&row, state_of(&row)) {
+                charges.add(run_charges(bought, state, self.estimated_until(key.0.task, bought)));
+            }
         }
+
+        charges.cost.sort_by(|a, b| a.currency.cmp(&b.currency));
         Ok(charges)
     }
 
-    fn spending(&self, tasks: &TaskService, caller: &Caller, query: &SpendingQuery) -> Result<SpendingView, ApiError> {
-        let current = self.calendar.period_of(now());
-        let month = query.month.as_deref().map_or(Ok(current), str::parse::<Period>);
-        let month = month.map_err(|_| ApiError::parameter("month", "expected a month such as 2026-01"))?;
-        let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("spending {month}"))?;
-        if let Some(project) = &query.project {
-            caller.require(Permission::Cost, Some(project))?;
-        }
-
-        let mut items = BTreeMap::new();
-        self.each_purchase(month, month == current, &mut |key, bought, state| {
-            let is_wanted = query.project.as_ref().is_none_or(|project| bought.project == *project);
-            if is_wanted
-                && caller.may(Permission::Cost, &bought.project)
-                && let Some(share) =
-                    share_of(bought, state, month, month == current, self.estimated_until(key.0.task, bought))
-            {
-                let item = self.item_of(tasks, key, bought, share)?;
-                if query.user.is_none() || item.user == query.user {
-                    add_item(&mut items, item);
-                }
-            }
-            Ok(())
-        })?;
-
-        let mut items: Vec<SpendingItem> = items.into_values().collect();
-        items.sort_by_key(|item| std::cmp::Reverse(item.cost.amount_micro));
-        let mut totals = Vec::new();
-        items.iter().for_each(|item| add_cost(&mut totals, &item.cost));
-
-        let skipped = page.after_text()?.map_or(Ok(0), |count| count.parse::<usize>()).map_err(|_| bad_token())?;
-        let end = skipped.saturating_add(page.limit);
-        Ok(SpendingView {
-            month: month.to_string(),
-            budget_time_zone: self.calendar.0.iana_name().map(str::to_owned),
-            next_page_token: (end < items.len()).then(|| page.token(end.to_string().as_bytes())),
-            total: items.len() as u64,
-            totals,
-            items: items.into_iter().skip(skipped).take(page.limit).collect(),
-        })
-    }
-
-    /// Visits each purchase that has a signed charge in `month` and, with `is_current`, each unsettled one.
-    fn each_purchase(&self, month: Period, is_current: bool, visit: Visit<'_>) -> Result<(), ApiError> {
-        let mut unsettled = BTreeSet::new();
-        let newest = store::keys_of(TaskId([u8::MAX; 16])).1;
-        for state in UNSETTLED.into_iter().filter(|_| is_current) {
-            let filter = Filter { side: Some(ReceiptSide::Buyer), state: Some(state), ..Filter::default() };
-            for (key, row) in self.candidates(&filter, None, newest, UNSETTLED_MAX).map_err(internal)? {
-                if let (Run::Purchase(bought), Some(state)) = (&row, state_of(&row))
-                    && unsettled.insert(key)
-                {
-                    visit(key, bought, state)?;
-                }
-            }
-        }
-
-        let mut after = None;
-        loop {
-            let rows = store::charged_runs(&self.store, month, after, SCAN_ROWS.0).map_err(internal)?;
-            let Some((last, _)) = rows.last() else { return Ok(()) };
-            after = Some(*last);
-
-            for (key, row) in rows.iter().filter(|(key, _)| !unsettled.contains(key)) {
-                if let (Run::Purchase(bought), Some(state)) = (row, state_of(row)) {
-                    visit(*key, bought, state)?;
-                }
-            }
-        }
-    }
-
-    fn item_of(
+    /// What the elements of an array have cost in one currency, in millionths, apart from the unconfirmed runs that
+    /// `is_left_out` accepts.
+    pub(crate) fn array_cost_without(
         &self,
-        tasks: &TaskService,
-        key: Key,
-        bought: &Purchase,
-        share: Share,
-    ) -> Result<SpendingItem, ApiError> {
-        let run = key.0;
-        let receipt = bought.receipts.agreed();
-        let terms = receipt.map(|receipt| &receipt.terms).or(bought.award.as_ref().map(|award| &award.terms));
-        let is_task = Subject::of(run) == Subject::Task;
-        let id = terms.filter(|_| !is_task).map_or(run.task, |terms| TaskId(terms.lease.0));
+        array: TaskId,
+        currency: &str,
+        is_left_out: impl Fn(RunId) -> bool,
+    ) -> Result<u64, ApiError> {
+        let total = self.kept_total(array)?;
+        let settled = total.settled.iter().filter(|settled| settled.currency == currency);
+        let mut micro = settled.map(|settled| settled.micro).fold(0, u64::saturating_add);
 
-        let labels = labels::stored(&self.store, id).map_err(internal)?;
-        let name = labels.as_ref().and_then(|labels| labels.name.clone());
-        let group = is_task.then(|| tasks.task_group(id)).flatten();
-        let (kind, name, id) = match group {
-            Some(TaskGroup::Array(array)) => ("array", name, Some(array)),
-            Some(TaskGroup::Service(service)) => ("service", Some(service), None),
-            Some(TaskGroup::Workspace(workspace)) => ("workspace", Some(workspace), None),
-            None => (kind_of(run), name, Some(id)),
-        };
-
-        let awarded = bought.award.as_ref().and_then(|award| award.quantity.as_ref());
-        let quantity = receipt.map(|receipt| &receipt.quantity).or(awarded);
-        Ok(SpendingItem {
-            kind: kind.to_owned(),
-            name,
-            id: id.map(|id| id.to_string()),
-            project: bought.project.to_string(),
-            user: labels.map(|labels| labels.user),
-            run_ms: share.run_ms,
-            chip_ms: share.run_ms.saturating_mul(quantity.map_or(0, |quantity| quantity.chip_milli)) / 1000,
-            cost: share.cost,
-        })
+        for key in total.unsettled.into_iter().filter(|key| !is_left_out(key.0)) {
+            if let Some(Run::Purchase(bought)) = store::run(&self.store, key).map_err(internal)?
+                && let Some(cost) = bought.cost(now()).filter(|cost| cost.currency().as_str() == currency)
+            {
+                micro = micro.saturating_add(cost.micro());
+            }
+        }
+        Ok(micro)
     }
-}
 
-type Visit<'a> = &'a mut dyn FnMut(Key, &Purchase, ReceiptState) -> Result<(), ApiError>;
+    fn kept_total(&self, id: TaskId) -> Result<KeptTotal, ApiError> {
+        match self.store.index.total(&self.store.records, id).map_err(internal)? {
+            Some(total) => Ok(total),
+            None => Ok(KeptTotal { settled: Vec::new(), unsettled: self.purchases_of(id)? }),
+        }
+    }
 
-/// More runs than a region has open at once.
-const UNSETTLED_MAX: usize = 1_000_000;
+    /// Finds the purchases of a task or an array without the index.
+    fn purchases_of(&self, id: TaskId) -> Result<Vec<Key>, ApiError> {
+        let near = kept::keys_near(id);
+        let is_own = |task| task == id || array_of(&self.store.tasks, task) == Some(id);
 
-/// Adds a run to the item of the same project, kind, id or name, and currency.
-fn add_item(items: &mut BTreeMap<[String; 4], SpendingItem>, item: SpendingItem) {
-    let identity = item.id.clone().or(item.name.clone()).unwrap_or_default();
-    let key = [item.project.clone(), item.kind.clone(), identity, item.cost.currency.clone()];
-    let Some(sum) = items.get_mut(&key) else {
-        items.insert(key, item);
-        return;
-    };
-
-    sum.run_ms = sum.run_ms.saturating_add(item.run_ms);
-    sum.chip_ms = sum.chip_ms.saturating_add(item.chip_ms);
-    sum.cost.amount_micro = sum.cost.amount_micro.saturating_add(item.cost.amount_micro);
-    sum.cost.agreed_micro = sum.cost.agreed_micro.saturating_add(item.cost.agreed_micro);
-    sum.cost.state = sum.cost.state.max(item.cost.state);
+        let mut limit = 4;
+        loop {
+            let rows = store::runs(&self.store, *near.end(), limit).map_err(internal)?;
+            let keys: Vec<Key> = rows.into_iter().map(|(key, _)| key).filter(|key| near.contains(key)).collect();
+            if keys.len() < limit {
+                return Ok(keys.into_iter().filter(|key| key.1 == Side::Buyer && is_own(key.0.task)).collect());
+            }
+            limit *= 4;
+        }
+    }
 }

@@ -1,10 +1,10 @@
-//! HTTP routes of the table of runs, and of a month's costs.
+//! HTTP routes of the table of runs, and of the list of costs.
 
 use crate::routes::task_id;
 use crate::service::Accounts;
 use axum::extract::State;
 use node_api::problem::ApiError;
-use node_api::tasks::table::{SpendingView, TaskRow, TaskTable};
+use node_api::tasks::table::{SpendingGroup, SpendingView, TaskRow, TaskTable};
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
@@ -47,17 +47,28 @@ async fn task_row(
     accounts.query(move |accounts| tasks.row(tasks.get(id)?, &caller, &|id| accounts.task_charges(id))).await.map(Json)
 }
 
-/// Filters and paging for a month's spending.
+/// Filters and paging for the list of costs.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SpendingQuery {
-    /// A month such as `2026-01`, in the region's time zone. Default: the current one.
+    /// A month such as `2026-01`, in the region's time zone, or `all`, which includes free runs. Default: the current one.
     pub month: Option<String>,
     /// Only what this project pays for.
     pub project: Option<String>,
     /// Only what this user submitted or ordered.
     pub user: Option<String>,
+    /// Only objects of one of these comma-separated kinds.
+    pub kind: Option<String>,
+    /// Only objects with this name, including removed ones.
+    pub name: Option<String>,
+    /// Only the objects with these comma-separated ids.
+    pub id: Option<String>,
+    /// `true` adds the builds of environments that the selected objects have started.
+    pub builds: Option<bool>,
+    /// What an item stands for. Default: `item`.
+    #[param(inline)]
+    pub group_by: Option<SpendingGroup>,
     /// Items in the page, 1 to 1000. Default 50.
     #[param(minimum = 1, maximum = 1000, default = 50)]
     pub limit: Option<usize>,
@@ -70,9 +81,8 @@ pub(super) struct SpendingQuery {
     responses((status = 200, description = "A page", body = SpendingView)))]
 async fn spending(
     Service(accounts): Service<Accounts>,
-    Service(tasks): Service<Arc<TaskService>>,
     caller: Caller,
     Query(query): Query<SpendingQuery>,
 ) -> Result<Json<SpendingView>, ApiError> {
-    accounts.query(move |accounts| accounts.spending(&tasks, &caller, &query)).await.map(Json)
+    accounts.query(move |accounts| accounts.spending(&caller, &query)).await.map(Json)
 }

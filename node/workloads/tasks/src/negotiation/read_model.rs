@@ -525,9 +525,20 @@ impl TaskReadModel {
     }
 
     /// Visits this origin's tasks whose state matches `wanted`, newest first. `visit` runs under the lock. Blocking.
-    pub(crate) fn search(&self, wanted: impl Fn(TaskState) -> bool, mut visit: impl FnMut(TaskId, TaskState, &Labels)) {
+    pub(crate) fn search(&self, wanted: impl Fn(TaskState) -> bool, visit: impl FnMut(TaskId, TaskState, &Labels)) {
+        self.search_skipping(wanted, |oldest| oldest, visit);
+    }
+
+    /// Like [`Self::search`]. After each batch it goes on below the id that `skip` returns for the batch's oldest.
+    pub(crate) fn search_skipping(
+        &self,
+        wanted: impl Fn(TaskState) -> bool,
+        skip: impl Fn(TaskId) -> TaskId,
+        mut visit: impl FnMut(TaskId, TaskState, &Labels),
+    ) {
         let mut before = None;
         loop {
+            before = before.map(&skip);
             let inner = self.read();
             let batch = inner.index.page_with_states(&wanted, before, SEARCH_BATCH);
             let (Some(&(newest, _)), Some(&(oldest, _))) = (batch.first(), batch.last()) else { return };

@@ -75,6 +75,12 @@ filters!(ListQuery {
 filters!(TableQuery {
     /// Only the replicas of this service, including those that have ended.
     pub service: Option<String>,
+    /// Only the starts of this workspace.
+    pub workspace: Option<String>,
+    /// `false` leaves out the builds of environments and the replicas of services.
+    pub parts: Option<bool>,
+    /// `false` leaves `sums` empty, which is faster if many tasks match.
+    pub sums: Option<bool>,
     /// `name`, `state`, `chips`, `time`, `cost`, `commit`, `submitted`, `index`, `metrics.NAME`, `parameters.NAME`, or
     /// the name of a metric or parameter alone. A leading `-` puts the largest first. Default: the newest first.
     pub order_by: Option<String>,

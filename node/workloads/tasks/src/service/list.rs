@@ -3,6 +3,7 @@
 use super::TaskService;
 use super::error::TaskError;
 use crate::negotiation::labels::Labels;
+use crate::table::array_of;
 use consensus_core::negotiation::TaskState;
 use cpi::ids::{MemberId, TaskId};
 use node_api::access::{Owner, Permission};
@@ -64,6 +65,24 @@ impl TaskService {
         Ok(TaskPage { tasks, total: Some(total as u64), next_page_token })
     }
 
+    /// Calls `found` for each matching task, in no order. It runs under a lock, so it must not read tasks. Blocking.
+    pub(crate) fn each_match(
+        &self,
+        query: &TaskQuery,
+        search: &Search,
+        mut found: impl FnMut(TaskId, &Labels),
+    ) -> Result<(), TaskError> {
+        let wanted = states(query.state.as_deref())?;
+        let mut filter = self.filter(query, search);
+        let visit = |id: TaskId, labels: &Labels| {
+            if filter.as_mut().is_none_or(|matches| matches(id, labels)) {
+                found(id, labels);
+            }
+            false
+        };
+        self.scan(|state| wanted.contains(&state), search, visit, |_, _| ())
+    }
+
     /// Counts the matching tasks in each state. Blocking.
     pub(crate) fn counts(&self, query: &TaskQuery, search: &Search) -> Result<TaskCounts, TaskError> {
         let wanted = states(query.state.as_deref())?;
@@ -108,7 +127,8 @@ impl TaskService {
             }
         });
         let elements = self.deferred().elements();
-        self.read_model().search(wanted, |id, state, labels| {
+        let skip_elements = |id| array_of(self.read_model(), id).unwrap_or(id);
+        self.read_model().search_skipping(wanted, skip_elements, |id, state, labels| {
             if !elements.contains(id) {
                 visit(id, state, labels);
             }

@@ -1,13 +1,16 @@
 //! The table of runs: tasks with their chips, time, cost, commit, parameters and metrics.
 //!
-//! Billing serves its routes, and passes in what each task was charged. A page in the default order reads only its own
-//! tasks. Sorting, and the sums of an array or a service, read all that match.
+//! Billing serves its routes, and passes in what each task was charged. Rows are made only for a page, or for
+//! sorting. The sums cover all that match, from the totals that billing keeps for each task and array.
 
+mod groups;
 pub(crate) mod metrics;
 mod order;
 mod parameters;
 
 pub use crate::routes::list::TableQuery;
+pub use crate::service::environments::recipe::is_built_dataset;
+pub use groups::{TaskGroup, array_of, object_id};
 
 use crate::negotiation::TaskEntry;
 use crate::service::list::Search;
@@ -16,9 +19,9 @@ use consensus_core::admission::TaskKind;
 use consensus_core::negotiation::{ChipNeed, Need, read_document};
 use cpi::ids::TaskId;
 use cpi::task::TaskDocument;
-use node_api::access::Permission;
+use node_api::access::{Owner, Permission};
 use node_api::billing::{CostView, TaskCostView};
-use node_api::page::{LIMIT_MAX, PageRequest};
+use node_api::page::PageRequest;
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::table::{TaskRow, TaskSums, TaskTable, add_cost};
 use node_api::tasks::{TaskQuery, TaskView};
@@ -26,66 +29,91 @@ use node_api::time::now_ms;
 use node_http::caller::Caller;
 use node_http::state::AppState;
 
-/// The most tasks that are sorted or summed.
+/// The most tasks that are sorted.
 const ROWS_MAX: usize = 10_000;
 /// Begins the idempotency keys of replicas.
 pub const SERVICE_KEY_PREFIX: &str = "service:";
 /// Begins the idempotency keys of workspaces' tasks.
 pub const WORKSPACE_KEY_PREFIX: &str = "workspace:";
 
-/// What the runs of one task were charged for.
+/// What the runs of one task, or of all elements of an array, were charged for.
 #[derive(Debug, Default)]
 pub struct Charges {
     /// One total for each currency.
     pub cost: Vec<CostView>,
     /// Their time. `None` if billing knows no run.
     pub run_ms: Option<u64>,
+    /// That time multiplied by the number of chips. `None` if the size of a run is not known.
+    pub chip_ms: Option<u64>,
     /// The chips of the last, if a receipt names them.
     pub chip_model: Option<String>,
 }
 
-/// Reads the charges of a task. Blocking.
-pub type ChargesOf<'a> = &'a dyn Fn(TaskId) -> Result<Charges, ApiError>;
+impl Charges {
+    /// Adds the charges of further runs.
+    pub fn add(&mut self, other: Self) {
+        let Some(run_ms) = other.run_ms else { return };
+        let chip_ms = if self.run_ms.is_some() { self.chip_ms } else { Some(0) };
 
-/// What a task is a part of.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TaskGroup {
-    /// The array with this id.
-    Array(TaskId),
-    /// The service with this name.
-    Service(String),
-    /// The workspace with this name.
-    Workspace(String),
+        self.run_ms = Some(self.run_ms.unwrap_or(0).saturating_add(run_ms));
+        self.chip_ms = chip_ms.zip(other.chip_ms).map(|(sum, more)| sum.saturating_add(more));
+        self.chip_model = other.chip_model.or(self.chip_model.take());
+        other.cost.iter().for_each(|cost| add_cost(&mut self.cost, cost));
+    }
 }
+
+/// Reads the charges of a task or an array. Blocking.
+pub type ChargesOf<'a> = &'a dyn Fn(TaskId) -> Result<Charges, ApiError>;
 
 /// A validated request for a page.
 pub struct Selection {
     query: TaskQuery,
     search: Search,
-    service: Option<String>,
+    kinds: KindFilter,
     order_by: Option<String>,
+    has_sums: bool,
     page: PageRequest,
+}
+
+/// The filters that need a task's record.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct KindFilter {
+    service: Option<String>,
+    workspace: Option<String>,
+    hides_parts: bool,
+}
+
+impl KindFilter {
+    fn is_of_owner(&self, kind: Option<&TaskKind>) -> bool {
+        let is_replica = |wanted: &String| matches!(kind, Some(TaskKind::Replica { service, .. }) if service == wanted);
+        let is_start = |wanted: &String| matches!(kind, Some(TaskKind::Workspace { name }) if name == wanted);
+        self.service.as_ref().is_none_or(is_replica) && self.workspace.as_ref().is_none_or(is_start)
+    }
+}
+
+/// A task that belongs in the table.
+struct Match {
+    id: TaskId,
+    shows_cost: bool,
 }
 
 impl Selection {
     /// Validates the parameters, and resolves the name of an array.
     pub async fn new(table: TableQuery, state: &AppState, caller: &Caller) -> Result<Self, ApiError> {
-        let service = table.service.clone();
+        let kinds = KindFilter {
+            service: table.service.clone(),
+            workspace: table.workspace.clone(),
+            hides_parts: table.parts == Some(false),
+        };
         let order_by = table.order_by.clone().filter(|key| !key.is_empty());
-        let list = format!("table {order_by:?} {service:?}");
+        let has_sums = table.sums != Some(false);
+        let list = format!("table {order_by:?} {kinds:?}");
         let page = PageRequest::new(table.limit, table.page_token.as_deref(), &list)?;
 
         let (mut query, search) = table.filters(state, caller).await?;
-        query.name = query.name.or_else(|| service.as_ref().map(|service| format!("{service}-")));
-        Ok(Self { query, search, service, order_by, page })
-    }
-}
-
-fn group_of(kind: TaskKind) -> Option<TaskGroup> {
-    match kind {
-        TaskKind::Replica { service, .. } => Some(TaskGroup::Service(service)),
-        TaskKind::Workspace { name } => Some(TaskGroup::Workspace(name)),
-        _ => None,
+        let replica_prefix = kinds.service.as_ref().map(|service| format!("{service}-"));
+        query.name = query.name.or(replica_prefix).or(kinds.workspace.clone());
+        Ok(Self { query, search, kinds, order_by, has_sums, page })
     }
 }
 
@@ -95,70 +123,132 @@ fn elapsed_ms(task: &TaskEntry) -> u64 {
     task.summary.started.map_or(0, |started| until_ms.saturating_sub(started.0))
 }
 
-fn sums_of(rows: &[TaskRow]) -> TaskSums {
-    let mut sums = TaskSums { tasks: rows.len() as u64, ..TaskSums::default() };
-    for row in rows {
-        sums.run_ms = sums.run_ms.saturating_add(row.run_ms);
-        sums.chip_ms = sums.chip_ms.saturating_add(row.chip_ms);
-        row.cost.iter().flat_map(|cost| &cost.totals).for_each(|cost| add_cost(&mut sums.cost, cost));
-    }
-    sums
-}
-
 impl TaskService {
     /// Returns a page of the table. Blocking.
     pub fn table(&self, selection: Selection, caller: &Caller, charges: ChargesOf<'_>) -> Result<TaskTable, ApiError> {
-        if selection.order_by.is_some() || selection.service.is_some() || selection.search.array.is_some() {
-            return self.whole_table(selection, caller, charges);
+        if selection.order_by.is_none() && !selection.has_sums && selection.kinds == KindFilter::default() {
+            return self.plain_page(selection, caller, charges);
         }
 
-        let Selection { query, search, page, .. } = selection;
-        let query = TaskQuery { limit: Some(page.limit as u32), page_token: page.after_text()?, ..query };
-        let found = self.search(&query, &search)?;
-        let items = self.rows(found.tasks, caller, charges)?;
+        let (matches, hidden) = self.matches(&selection, caller)?;
+        let sums = if selection.has_sums { self.sums(&matches, caller, charges)? } else { TaskSums::default() };
+        let page = &selection.page;
+        let after = page.after_text()?;
+
+        let (items, next) = if let Some(key) = &selection.order_by {
+            let newest = &matches[..matches.len().min(ROWS_MAX)];
+            let mut rows = self.rows(self.views(newest)?, caller, charges)?;
+            order::sort(&mut rows, key)?;
+
+            let skipped = after.map_or(Ok(0), |count| count.parse::<usize>()).map_err(|_| TaskError::PageToken)?;
+            let end = skipped.saturating_add(page.limit);
+            let next = (end < rows.len()).then(|| end.to_string());
+            (rows.into_iter().skip(skipped).take(page.limit).collect(), next)
+        } else {
+            let last = after.map(|id| id.parse::<TaskId>()).transpose().map_err(|_| TaskError::PageToken)?;
+            let older = &matches[matches.partition_point(|task| last.is_some_and(|last| task.id >= last))..];
+            let shown = &older[..older.len().min(page.limit)];
+
+            let next = shown.last().filter(|_| shown.len() < older.len()).map(|task| task.id.to_string());
+            (self.rows(self.views(shown)?, caller, charges)?, next)
+        };
 
         Ok(TaskTable {
-            next_page_token: found.next_page_token.map(|last| page.token(last.as_bytes())),
-            total: found.total.unwrap_or_default(),
-            sums: sums_of(&items),
-            truncated: false,
             items,
+            next_page_token: next.map(|next| page.token(next.as_bytes())),
+            total: matches.len() as u64,
+            sums,
+            truncated: selection.order_by.is_some() && matches.len() > ROWS_MAX,
+            hidden,
         })
     }
 
-    fn whole_table(
-        &self,
-        selection: Selection,
-        caller: &Caller,
-        charges: ChargesOf<'_>,
-    ) -> Result<TaskTable, ApiError> {
-        let Selection { mut query, search, service, order_by, page } = selection;
-        query.limit = Some(LIMIT_MAX as u32);
+    /// A page that needs nothing of the tasks on other pages.
+    fn plain_page(&self, selection: Selection, caller: &Caller, charges: ChargesOf<'_>) -> Result<TaskTable, ApiError> {
+        let Selection { query, search, page, .. } = selection;
+        let query = TaskQuery { limit: Some(page.limit as u32), page_token: page.after_text()?, ..query };
+        let found = self.search(&query, &search)?;
 
-        let mut rows = Vec::new();
-        for _ in 0..ROWS_MAX / LIMIT_MAX {
-            let found = self.search(&query, &search)?;
-            rows.extend(self.rows(found.tasks, caller, charges)?);
-            query.page_token = found.next_page_token;
-            if query.page_token.is_none() {
-                break;
+        Ok(TaskTable {
+            items: self.rows(found.tasks, caller, charges)?,
+            next_page_token: found.next_page_token.map(|last| page.token(last.as_bytes())),
+            total: found.total.unwrap_or_default(),
+            sums: TaskSums::default(),
+            truncated: false,
+            hidden: 0,
+        })
+    }
+
+    /// The tasks on all pages, newest first, and the number of hidden builds and replicas.
+    fn matches(&self, selection: &Selection, caller: &Caller) -> Result<(Vec<Match>, u64), ApiError> {
+        let kinds = &selection.kinds;
+        let has_owner = kinds.service.is_some() || kinds.workspace.is_some();
+
+        let mut candidates = Vec::new();
+        self.each_match(&selection.query, &selection.search, |id, labels| {
+            let shows_cost = caller.may(Permission::Cost, Owner::parse(&labels.principal).project);
+            // Every build and replica has a hyphen in its name, so most other records need not be read.
+            let needs_kind = has_owner || (kinds.hides_parts && labels.name.contains('-'));
+            candidates.push((Match { id, shows_cost }, needs_kind));
+        })?;
+
+        let mut matches = Vec::new();
+        let mut hidden = 0;
+        for (task, needs_kind) in candidates {
+            let kind = needs_kind.then(|| self.listed_kind(task.id)).flatten();
+            if !kinds.is_of_owner(kind.as_ref()) {
+                continue;
+            }
+            if kinds.hides_parts && matches!(kind, Some(TaskKind::Build | TaskKind::Replica { .. })) {
+                hidden += 1;
+            } else {
+                matches.push(task);
             }
         }
-        rows.retain(|row| service.is_none() || row.service == service);
-        if let Some(key) = &order_by {
-            order::sort(&mut rows, key)?;
+
+        // A task that is released during the search is found twice.
+        matches.sort_unstable_by_key(|task| std::cmp::Reverse(task.id));
+        matches.dedup_by_key(|task| task.id);
+        Ok((matches, hidden))
+    }
+
+    /// The kind of a task, also if it still waits for others.
+    fn listed_kind(&self, id: TaskId) -> Option<TaskKind> {
+        self.task_kind(id).or_else(|| Some(self.deferred_admission(id).ok()??.kind))
+    }
+
+    fn sums(&self, matches: &[Match], caller: &Caller, charges: ChargesOf<'_>) -> Result<TaskSums, ApiError> {
+        let mut sums = TaskSums { tasks: matches.len() as u64, ..TaskSums::default() };
+        for task in matches {
+            let charged = charges(task.id)?;
+            if task.shows_cost {
+                charged.cost.iter().for_each(|cost| add_cost(&mut sums.cost, cost));
+            }
+
+            let (run_ms, chip_ms) = match charged.run_ms.zip(charged.chip_ms) {
+                Some(times) => times,
+                None => self.unmetered_times(task, caller, charges)?,
+            };
+            sums.run_ms = sums.run_ms.saturating_add(run_ms);
+            sums.chip_ms = sums.chip_ms.saturating_add(chip_ms);
+        }
+        Ok(sums)
+    }
+
+    /// The time and the chip time in the row of a task for which billing lacks one of them.
+    fn unmetered_times(&self, task: &Match, caller: &Caller, charges: ChargesOf<'_>) -> Result<(u64, u64), ApiError> {
+        let entry = self.read_model().task(task.id).map_err(TaskError::from)?;
+        if entry.is_some_and(|entry| entry.summary.started.is_none()) {
+            return Ok((0, 0));
         }
 
-        let skipped = page.after_text()?.map_or(Ok(0), |count| count.parse::<usize>());
-        let skipped = skipped.map_err(|_| TaskError::PageToken)?;
-        let end = skipped.saturating_add(page.limit);
-        Ok(TaskTable {
-            next_page_token: (end < rows.len()).then(|| page.token(end.to_string().as_bytes())),
-            total: rows.len() as u64,
-            sums: sums_of(&rows),
-            truncated: query.page_token.is_some(),
-            items: rows.into_iter().skip(skipped).take(page.limit).collect(),
-        })
+        let rows = self.rows(self.views(std::slice::from_ref(task))?, caller, charges)?;
+        Ok(rows.first().map_or((0, 0), |row| (row.run_ms, row.chip_ms)))
+    }
+
+    fn views(&self, tasks: &[Match]) -> Result<Vec<TaskView>, TaskError> {
+        let views = tasks.iter().map(|task| self.get(task.id));
+        views.filter(|view| !matches!(view, Err(TaskError::NotFound { .. }))).collect()
     }
 
     fn rows(&self, views: Vec<TaskView>, caller: &Caller, charges: ChargesOf<'_>) -> Result<Vec<TaskRow>, ApiError> {
@@ -176,16 +266,16 @@ impl TaskService {
 
         let (chip_milli, chip_model) =
             document.as_ref().map(|document| self.chips_of(document, &view, entry.as_ref())).unwrap_or_default();
-        let charged = self.charges_of(id, charges)?;
+        let charged = charges(id)?;
         let run_ms = charged.run_ms.or(entry.as_ref().map(elapsed_ms)).unwrap_or_default();
 
         // An element has the commit of its array.
         let submitted = view.element.as_ref().and_then(|element| element.array.parse().ok()).unwrap_or(id);
         let readable = entry.as_ref().filter(|_| caller.may(Permission::Outputs, &view.project));
-        let group = entry.as_ref().and_then(|entry| group_of(entry.record.admission.kind.clone()));
-        let parameters = document.as_ref().map(|document| parameters::of_document(document, group.as_ref()));
-        let service = match group {
-            Some(TaskGroup::Service(name)) => Some(name),
+        let kind = entry.as_ref().map(|entry| &entry.record.admission.kind);
+        let parameters = document.as_ref().map(|document| parameters::of_document(document, kind));
+        let service = match kind {
+            Some(TaskKind::Replica { service, .. }) => Some(service.clone()),
             _ => None,
         };
 
@@ -194,7 +284,7 @@ impl TaskService {
             chip_milli,
             chip_model: charged.chip_model.or(chip_model),
             run_ms,
-            chip_ms: run_ms.saturating_mul(chip_milli) / 1000,
+            chip_ms: charged.chip_ms.unwrap_or(run_ms.saturating_mul(chip_milli) / 1000),
             cost: caller.may(Permission::Cost, &view.project).then_some(TaskCostView { totals: charged.cost }),
             git_commit: records.git_commit(submitted).ok().flatten(),
             parameters: parameters.unwrap_or_default(),
@@ -204,32 +294,6 @@ impl TaskService {
             unfetched: expiry.unfetched,
             task: view,
         })
-    }
-
-    /// The charges of a task, or the sum of those of an array's elements, in every round. Blocking.
-    pub fn charges_of(&self, id: TaskId, charges: ChargesOf<'_>) -> Result<Charges, ApiError> {
-        let elements = self.deferred().read(id, |task| {
-            let created = task.created().into_iter().map(|(_, element)| element);
-            task.array.is_some().then(|| created.chain(task.ended_tasks()).collect::<std::collections::BTreeSet<_>>())
-        });
-        let Some(elements) = elements.flatten() else { return charges(id) };
-
-        let mut sum = Charges::default();
-        for element in elements {
-            let one = charges(element)?;
-            one.cost.iter().for_each(|cost| add_cost(&mut sum.cost, cost));
-            sum.run_ms = Some(sum.run_ms.unwrap_or(0).saturating_add(one.run_ms.unwrap_or(0)));
-            sum.chip_model = sum.chip_model.or(one.chip_model);
-        }
-        Ok(sum)
-    }
-
-    /// The array, service or workspace of the task with this id, while the task is stored. Blocking.
-    pub fn task_group(&self, id: TaskId) -> Option<TaskGroup> {
-        match self.element_view(id) {
-            Some(element) => element.array.parse().ok().map(TaskGroup::Array),
-            None => group_of(self.read_model().task(id).ok()??.record.admission.kind.clone()),
-        }
     }
 
     /// The kind of a task, while it is stored. Blocking.

@@ -1,7 +1,7 @@
 //! Finds the parameters of a task in its command and its variables.
 
-use super::TaskGroup;
 use crate::checkpoints::ResumeSource;
+use consensus_core::admission::TaskKind;
 use cpi::task::job::{JobFeatures, PathVariables};
 use cpi::task::{TaskDocument, script_of};
 use std::collections::BTreeMap;
@@ -15,9 +15,9 @@ const IMPORT_WRAPPER: &str = "# The rest stands in for ";
 
 type Parameters = BTreeMap<String, String>;
 
-pub(super) fn of_document(document: &TaskDocument, group: Option<&TaskGroup>) -> Parameters {
+pub(super) fn of_document(document: &TaskDocument, kind: Option<&TaskKind>) -> Parameters {
     // The command of a build or a workspace is Causeway's own script.
-    if document.features().contains(JobFeatures::BUILDS) || matches!(group, Some(TaskGroup::Workspace(_))) {
+    if document.features().contains(JobFeatures::BUILDS) || matches!(kind, Some(TaskKind::Workspace { .. })) {
         return Parameters::new();
     }
 
@@ -27,7 +27,7 @@ pub(super) fn of_document(document: &TaskDocument, group: Option<&TaskGroup>) ->
     words.extend(document.job.args.iter().flatten().map(String::as_str));
 
     let variables = document.env.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    let variables = variables.filter(|(name, _)| !is_set_by_causeway(name, group));
+    let variables = variables.filter(|(name, _)| !is_set_by_causeway(name, kind));
 
     // A sweep itself has all values of a parameter, and placeholders for them in its command.
     let swept: Vec<(&str, &str)> = document.job.sweep.iter().filter_map(|entry| entry.split_once('=')).collect();
@@ -60,8 +60,8 @@ fn is_credential(name: &str) -> bool {
     name.to_lowercase().split(['-', '_', '.', '/']).any(|word| CREDENTIALS.contains(&word))
 }
 
-fn is_set_by_causeway(variable: &str, group: Option<&TaskGroup>) -> bool {
-    let is_replica = matches!(group, Some(TaskGroup::Service(_)));
+fn is_set_by_causeway(variable: &str, kind: Option<&TaskKind>) -> bool {
+    let is_replica = matches!(kind, Some(TaskKind::Replica { .. }));
     variable.starts_with("CAUSEWAY_") || (is_replica && (variable == "PORT" || variable.starts_with("SERVICE_")))
 }
 

@@ -20,7 +20,7 @@ import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { usePaging, useQueryParams, type Paging } from '@/ui/url';
 import { useRegions } from '../choices';
-import { isBuildName, PartsSwitch, useHidesParts, visiblePage } from '../parts';
+import { PartsSwitch, useHidesParts } from '../parts';
 import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
 import { taskPath } from '../task';
 import { Cache } from './Cache';
@@ -184,11 +184,15 @@ function DatasetList({ project }: InProject): ReactNode {
   const [{ name }, change] = useQueryParams();
   const paging = usePaging();
   const hidesParts = useHidesParts() && !name;
-  const read = (page: Paging['query']) =>
-    body(http.GET('/v1/datasets', { headers: { 'X-Project': project }, params: { query: { ...page, name } } }));
+  const read = (page: Paging['query'], builds: boolean) =>
+    body(http.GET('/v1/datasets', { headers: { 'X-Project': project }, params: { query: { ...page, name, builds } } }));
   const datasets = useQuery({
     queryKey: ['datasets', project, { ...paging.query, name, hidesParts }],
-    queryFn: () => visiblePage(read, paging.query, (dataset) => hidesParts && isBuildName(dataset.name)),
+    queryFn: async () => {
+      const shown = await read(paging.query, !hidesParts);
+      const all = hidesParts ? await read({ limit: 1, page_token: undefined }, true) : shown;
+      return { ...shown, hidden: (all.total ?? 0) - (shown.total ?? 0) };
+    },
     ...POLL,
   });
   const versions = (of: string): string => `?${new URLSearchParams({ project, name: of }).toString()}`;

@@ -1,10 +1,9 @@
 import { PlusOutlined } from '@ant-design/icons';
-import { keepPreviousData, useQuery } from '@tanstack/react-query';
+import { keepPreviousData } from '@tanstack/react-query';
 import { Button } from 'antd';
 import { useMemo, useState, type ReactNode } from 'react';
 import { Link, useNavigate } from 'react-router';
-import { api, body, http } from '@/api/client';
-import type { paths } from '@/api/schema';
+import { api } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { Attention } from '@/features/overview/Attention';
 import { FUNDS } from '@/features/overview/concerns';
@@ -18,16 +17,16 @@ import { MISSING } from '@/ui/format';
 import { Page, Panel } from '@/ui/Page';
 import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
-import { usePaging, useQueryParams, type Paging } from '@/ui/url';
+import { usePaging, useQueryParams } from '@/ui/url';
 import { detailOf } from '../advice';
 import { mayCancel, mayRerun } from '../commands';
-import { isBuildName, PartsSwitch, useHidesParts, visiblePage } from '../parts';
+import { PartsSwitch, useHidesParts } from '../parts';
 import { elementCounts, nameOf, taskPath, TaskStatus, type Task } from '../task';
 import { useProjects, useRegions } from '../choices';
 import { BulkButton, BulkDialog, type Verb } from './BulkAction';
 import './list.css';
 import { ReasonDrawer } from './ReasonDrawer';
-import { costColumns, resultColumns, Sums, sumsOf, whileRunning, type Run } from './runs';
+import { costColumns, resultColumns, Sums, whileRunning, type Run } from './runs';
 import { StateFilter } from './StateFilter';
 
 const t = texts({
@@ -40,7 +39,7 @@ const t = texts({
   noneHint: ['Tasks that are submitted to this region appear here.', '提交到本区域的任务将显示在这里。'],
   noMatch: ['No task matches these filters', '没有符合条件的任务'],
   clear: ['Clear filters', '清除筛选'],
-  onlyParts: ['Only builds and replicas are on this page', '本页只有环境构建和服务副本'],
+  onlyParts: ['Only builds and replicas match', '只有环境构建和服务副本符合条件'],
   hidden: [
     (count: number) => `Hidden builds and replicas: ${count}`,
     (count: number) => `已隐藏 ${count} 个环境构建和服务副本`,
@@ -123,25 +122,6 @@ function originColumns(): Column<Run>[] {
   ];
 }
 
-type TableQuery = NonNullable<paths['/v1/tasks:table']['get']['parameters']['query']>;
-
-function useTable(filter: TableQuery, paging: Paging, hidesParts: boolean) {
-  const isHidden = ({ name, service }: Run): boolean => hidesParts && (Boolean(service) || isBuildName(name));
-
-  return useQuery({
-    // The event stream refreshes a query by the path in its key.
-    queryKey: ['visible', '/v1/tasks:table', filter, paging.query, hidesParts],
-    queryFn: async ({ signal }) => {
-      const read = (page: Paging['query']) =>
-        body(http.GET('/v1/tasks:table', { params: { query: { ...filter, ...page } }, signal }));
-      const table = await visiblePage(read, paging.query, isHidden);
-      return table.hidden > 0 ? { ...table, sums: sumsOf(table.items), truncated: false } : table;
-    },
-    placeholderData: keepPreviousData,
-    refetchInterval: (query) => whileRunning.refetchInterval(query),
-  });
-}
-
 export default function TaskList(): ReactNode {
   const access = useAccess();
   const navigate = useNavigate();
@@ -161,7 +141,8 @@ export default function TaskList(): ReactNode {
   const options = { placeholderData: keepPreviousData };
   // A search may be for a build or a replica.
   const hidesParts = useHidesParts() && !filter.q;
-  const list = useTable({ ...filter, state, order_by: order }, paging, hidesParts);
+  const query = { ...filter, state, order_by: order, parts: !hidesParts, ...paging.query };
+  const list = api.useQuery('get', '/v1/tasks:table', { params: { query } }, { ...options, ...whileRunning });
   const counts = api.useQuery('get', '/v1/tasks:counts', { params: { query: filter } }, options);
 
   // A selected task stays selected when newer ones push it off the page.

@@ -21,7 +21,7 @@ const t = texts({
     (tasks: string, time: string) => `共 ${tasks} 个：${time}`,
   ],
   chipHours: [(hours: string) => `${hours} chip-hours`, (hours: string) => `${hours} 卡时`],
-  truncated: ['Only the newest 10,000 are sorted and summed.', '仅对最新的 10,000 个排序和求和。'],
+  truncated: ['Only the newest 10,000 are sorted.', '仅对最新的 10,000 个排序。'],
 });
 
 /** Of parameters, and of metrics. */
@@ -116,18 +116,6 @@ export function resultColumns(runs: Run[]): Column<Run>[] {
   };
   const hasCommit = runs.some(({ git_commit }) => git_commit);
   return [...metricColumns(runs), ...parameterColumns(runs), ...(hasCommit ? [commit] : [])];
-}
-
-/** Adds up rows as the node does. */
-export function sumsOf(runs: Run[]): Schema['TaskSums'] {
-  const costs = new Map<string, Schema['CostView']>();
-  for (const cost of runs.flatMap((run) => run.cost?.totals ?? [])) {
-    const earlier = costs.get(cost.currency)?.amount_micro ?? 0;
-    costs.set(cost.currency, { ...cost, amount_micro: earlier + cost.amount_micro });
-  }
-
-  const sum = (field: 'run_ms' | 'chip_ms'): number => runs.reduce((total, run) => total + run[field], 0);
-  return { tasks: runs.length, run_ms: sum('run_ms'), chip_ms: sum('chip_ms'), cost: [...costs.values()] };
 }
 
 export function Sums({ table }: { table?: Schema['TaskTable'] }): ReactNode {

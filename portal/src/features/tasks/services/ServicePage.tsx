@@ -4,7 +4,7 @@ import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { Alert, Button, Form, InputNumber } from 'antd';
 import type { ReactNode } from 'react';
 import { Link, useNavigate, useParams } from 'react-router';
-import { api, body, http, POLL, type Schema } from '@/api/client';
+import { body, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { Estimate } from '@/features/billing/Estimate';
 import { texts } from '@/i18n';
@@ -19,6 +19,7 @@ import { Facts, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { useQueryParams } from '@/ui/url';
+import { useLifetimeCosts } from '../lifetime';
 import { costText } from '../list/runs';
 import { formPath } from '../submit/kinds';
 import { Keys } from './Keys';
@@ -179,8 +180,7 @@ function Replicas({ replicas }: { replicas: Schema['ServiceReplica'][] }): React
 function Details({ service }: { service: Service }): ReactNode {
   const { can } = useAccess();
   const { name, project, spec, state, detail, failed_task: failed } = service;
-  const query = { project, service: name, limit: 1 };
-  const runs = api.useQuery('get', '/v1/tasks:table', { params: { query } }, { refetchInterval: 30_000 }).data;
+  const costOf = useLifetimeCosts(project, [service.id]);
   return (
     <Page
       title={name}
@@ -210,7 +210,7 @@ function Details({ service }: { service: Service }): ReactNode {
             [words.model, service.models?.join(', ') || spec.model],
             [t.address, addressOf(service), 'line'],
             [words.version, service.version],
-            [t.cost, costText(runs?.sums.cost)],
+            [t.cost, costText(costOf(service.id))],
             [t.stops, service.stops_at && <Time value={service.stops_at} />],
             [common.project, project],
             [t.failedTask, failed && <Link to={`/tasks/${failed}`}>{failed.slice(-8)}</Link>],

@@ -18,12 +18,12 @@ import { Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { usePaging } from '@/ui/url';
+import { useLifetimeCosts, type CostOf } from '../lifetime';
 import { costText } from '../list/runs';
 import { OpenApp } from '../OpenApp';
 import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
 import { formPath } from '../submit/kinds';
 import { taskPath } from '../task';
-import { totalsOf, useSpending } from './costs';
 
 const IDLE_S = 3600;
 
@@ -191,11 +191,11 @@ function State({ workspace: { state, detail, stops_in_s } }: { workspace: Worksp
   );
 }
 
-function Cost({ workspace, spending }: { workspace: Workspace; spending?: Schema['SpendingItem'][] }): ReactNode {
-  const home = totalsOf(spending ?? [], 'volume', workspace.volume).filter(({ amount_micro }) => amount_micro > 0);
+function Cost({ workspace, costOf }: { workspace: Workspace; costOf: CostOf }): ReactNode {
+  const home = costOf(workspace.volume_id).filter(({ amount_micro }) => amount_micro > 0);
   return (
     <>
-      {costText(totalsOf(spending ?? [], 'workspace', workspace.name))}
+      {costText(costOf(workspace.id))}
       {home.length > 0 && <div className="muted">{t.home(costText(home))}</div>}
     </>
   );
@@ -215,7 +215,8 @@ function WorkspaceList({ project }: InProject): ReactNode {
     queryFn: () => body(http.GET('/v1/workspaces', { headers, params: { query: paging.query } })),
     ...POLL,
   });
-  const spending = useSpending(project, workspaces.data?.items ?? []);
+  const ids = (workspaces.data?.items ?? []).flatMap(({ id, volume_id }) => [id, volume_id]);
+  const costOf = useLifetimeCosts(project, ids);
   return (
     <ProjectPanel
       project={project}
@@ -239,7 +240,7 @@ function WorkspaceList({ project }: InProject): ReactNode {
           can('cost', project) && {
             title: t.cost,
             align: 'right',
-            cell: (workspace) => <Cost workspace={workspace} spending={spending} />,
+            cell: (workspace) => <Cost workspace={workspace} costOf={costOf} />,
           },
           { title: common.user, secondary: true, cell: ({ created_by }) => created_by },
           actionsColumn((workspace) => <Actions workspace={workspace} />),

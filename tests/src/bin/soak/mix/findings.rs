@@ -28,6 +28,8 @@ pub enum Check {
     Limits,
     /// No task is charged more than its quote, beyond the stated bound.
     Quotes,
+    /// The totals by user, project and object equal the charges on the invoices.
+    Totals,
     /// A network event neither freezes a run nor makes it begin again.
     Continuity,
     /// A session or a service's request goes on, or ends promptly with an error. The next one works.

@@ -16,7 +16,7 @@
 pub(crate) mod attachment;
 mod bases;
 pub(crate) mod builds;
-mod recipe;
+pub(crate) mod recipe;
 pub(crate) mod spending;
 #[cfg(test)]
 mod tests;

@@ -58,6 +58,11 @@ pub(super) fn key_in(dataset: &str) -> Option<&str> {
     dataset.strip_prefix(NAME_PREFIX)?.get(..KEY_DIGITS)
 }
 
+/// Whether `dataset` has the name that a build gives to its result.
+pub fn is_built_dataset(dataset: &str) -> bool {
+    key_in(dataset).is_some_and(|key| key.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
 fn short_digest(parts: &serde_json::Value) -> String {
     ContentDigest::of(parts.to_string().as_bytes()).hex()[..KEY_DIGITS].to_owned()
 }

@@ -10,6 +10,7 @@ pub mod machines;
 mod ownership;
 pub mod quotes;
 pub mod residency;
+mod totals;
 
 use self::contents::{Status, Waiting};
 use super::findings::{Check, Findings};
@@ -32,6 +33,7 @@ pub fn settle(world: &mut World, findings: &mut Findings) {
         ownership::check(world).unwrap_or_else(|error| Problems::from([("the API".to_owned(), error)]))
     });
     findings.record(Check::Durability, "the receipts", check_receipts(world));
+    wait_for(world, Check::Totals, findings, &|| totals::check(world));
 
     for name in discarded {
         world.shell.note(&format!("{name} is lost"));
