@@ -48,7 +48,7 @@ use node_api::time::timestamp;
 use node_billing::budgets::StoredBudgets;
 use node_billing::tariffs::StoredTariffs;
 use node_clock::Clock;
-use node_config::Config;
+use node_config::{Config, Loaded};
 use node_http::server::HttpServer;
 use node_http::state::ReadinessCheck;
 use node_http::state::{AppState, ReadinessChecks};
@@ -201,21 +201,22 @@ impl LateHandlers {
 
 impl Node {
     /// Starts all parts in dependency order. A node of a pair has locked its folder and opened its part before.
-    async fn start(config: Config, paired: Option<(Arc<DataFolder>, Standby)>) -> anyhow::Result<Self> {
+    async fn start(loaded: Loaded, paired: Option<(Arc<DataFolder>, Standby)>) -> anyhow::Result<Self> {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let supervisor = Supervisor::new(stop.clone(), tasks.clone());
-        let start = Self::start_supervised(config, paired, supervisor.clone(), stop, tasks);
+        let start = Self::start_supervised(loaded, paired, supervisor.clone(), stop, tasks);
         supervisor.scope(Box::pin(start)).await
     }
 
     async fn start_supervised(
-        config: Config,
+        loaded: Loaded,
         paired: Option<(Arc<DataFolder>, Standby)>,
         supervisor: Supervisor,
         stop: CancellationToken,
         tasks: TaskTracker,
     ) -> anyhow::Result<Self> {
         let began = Instant::now();
+        let config = &loaded.config;
         adapter_files::space::manage(Some(config.data.free_bytes_min));
         let disk = DiskSpace::new(&config.data.dir, config.data.free_bytes_min);
         let ballast = Ballast::new(&config.data.dir, config.data.ballast_bytes, disk.clone());
@@ -224,10 +225,17 @@ impl Node {
         ballast.look();
         let (folder, standby) = match paired {
             Some(paired) => paired,
-            None => open_folder(&config)?,
+            None => open_folder(config)?,
         };
         let clock = open_clock(&folder);
-        migrate_records(&config, &folder, &standby).await?;
+        migrate_records(config, &folder, &standby).await?;
+
+        // Only now does the folder have the defaults that a migration keeps, here or at the pair's other node.
+        let config = loaded.with_kept_defaults()?.config;
+        if config != loaded.config {
+            tracing::info!(file = %config.kept_defaults_file().display(), "keeping the defaults of an earlier release");
+        }
+
         node_membership::recovery::finish(folder.path()).context("installing the replacement registry")?;
         if folder.path().join(node_http::audit::RESTORE_MARKER).exists()
             && let Err(error) = Box::pin(node_membership::follow_recoveries(&config)).await
@@ -513,15 +521,16 @@ fn shown_certificate(config: &Config, http: &HttpServer, stop: &CancellationToke
 }
 
 /// Runs a node until SIGTERM or SIGINT, or until it must restart.
-pub async fn run(config: Config) -> anyhow::Result<Ended> {
+pub async fn run(loaded: Loaded) -> anyhow::Result<Ended> {
+    let config = &loaded.config;
     let mut signals = parts::ShutdownSignals::new()?;
     let mut paired = None;
-    if Standby::is_paired(&config)? {
+    if Standby::is_paired(config)? {
         let disk = DiskSpace::new(&config.data.dir, config.data.free_bytes_min);
         Ballast::new(&config.data.dir, config.data.ballast_bytes, disk).look();
-        let (folder, standby) = open_folder(&config)?;
+        let (folder, standby) = open_folder(config)?;
         tokio::select! {
-            active = Box::pin(standby::until_active(&config, &standby)) => active?,
+            active = Box::pin(standby::until_active(config, &standby)) => active?,
             signal = signals.stopped_by() => {
                 tracing::info!(signal, "received shutdown signal");
                 standby.leave().await;
@@ -538,7 +547,7 @@ pub async fn run(config: Config) -> anyhow::Result<Ended> {
         }
     };
     let started = tokio::select! {
-        node = systemd::notify_after(Box::pin(Node::start(config, paired))) => node,
+        node = systemd::notify_after(Box::pin(Node::start(loaded, paired))) => node,
         () = demoted => Err(anyhow::anyhow!("the other node has taken over")),
         signal = signals.stopped_by() => {
             tracing::info!(signal, "received shutdown signal during startup");

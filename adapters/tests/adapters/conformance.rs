@@ -135,7 +135,7 @@ async fn fake_conforms() {
 async fn local_conforms_as_a_plugin() {
     let dir = tempfile::tempdir().expect("a folder");
     let host = host(dir.path());
-    let config = serde_json::json!({ "runs_dir": dir.path().join("runs") });
+    let config = serde_json::json!({ "runs_dir": dir.path().join("runs"), "devices": { "required": false } });
     let spec = plugin("here", env!("CARGO_BIN_EXE_causeway-adapter-local"), config);
     let adapter = host.add(spec, vec![pool("here")]).expect("added");
     host.start("here").await.expect("it comes up");

@@ -78,7 +78,10 @@ impl Site {
     }
 
     fn local(&self) -> PluginAdapter {
-        self.add("far", serde_json::json!({ "runs_dir": self.dir.path().join("runs") }))
+        self.add(
+            "far",
+            serde_json::json!({ "runs_dir": self.dir.path().join("runs"), "devices": { "required": false } }),
+        )
     }
 
     fn pass(&self, name: &str) -> ClientCertificate {

@@ -97,7 +97,8 @@ impl Bench {
 
     fn local(&self) -> PluginAdapter {
         let mut local = spec("local", program(LOCAL, &[]));
-        local.config = serde_json::json!({ "runs_dir": self.dir.path().join("runs") });
+        local.config =
+            serde_json::json!({ "runs_dir": self.dir.path().join("runs"), "devices": { "required": false } });
         // Runs inherit the open-file limit from the process that starts them.
         local.limits.files = 0;
         self.host.add(local, vec![pool("local")]).unwrap()

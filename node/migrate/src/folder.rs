@@ -10,6 +10,7 @@
 //! work folder, and the format of `records` then says whether the work must be repeated.
 
 use crate::check::check;
+use crate::defaults;
 use crate::deposit::convert_baseline;
 use crate::error::{MigrateError, cannot};
 use crate::history::{LAST, Migration};
@@ -78,7 +79,12 @@ impl Migrator<'_> {
         tracing::info!(from_format = format.number, to_format = Format::CURRENT.number, "migrating the records");
 
         let folders = Folders::of(records);
-        let result = self.convert(&folders, &format, now).and_then(|migrated| self.swap(&folders).map(|()| migrated));
+        let result = self.convert(&folders, &format, now).and_then(|migrated| {
+            if migrated.rows > 0 {
+                defaults::keep(records, &format)?;
+            }
+            self.swap(&folders).map(|()| migrated)
+        });
 
         // After a failure this frees the copy's space, which matters most if the disk is full.
         let cleared = folders.clear_up();

@@ -8,12 +8,15 @@
 //!   the folders, so a crash leaves either the old records or the new ones.
 //! - A deposit that returns from the escrow: [`convert_deposit`].
 //!
+//! The migration of a folder also leaves the old release's defaults of the configuration next to it (`defaults`).
+//!
 //! A standby converts nothing while it follows. Its copy has the format of the active node.
 //!
 //! No row is dropped. One that cannot be decoded stays as it is, and is logged with its table and key.
 
 pub mod boundary;
 mod check;
+mod defaults;
 mod deposit;
 mod error;
 mod folder;

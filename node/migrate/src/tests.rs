@@ -7,6 +7,7 @@ use crate::{BASELINE, DepositRows, MigrateError, Migrated, Migration, convert_ea
 use consensus_base::time::Timestamp;
 use consensus_store::{Format, RecordBatch, Records, StoreError};
 use cpi::ids::ContentDigest;
+use node_storage::layout::KEPT_DEFAULTS;
 use node_storage::{DeclaredTables, Table, tables};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -84,7 +85,10 @@ fn content(path: &Path) -> (u32, DepositRows) {
 }
 
 fn names_in(folder: &Path) -> Vec<String> {
-    fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    let entries = fs::read_dir(folder).unwrap();
+    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
 }
 
 /// Copies what a kill would leave. An open database may delete an obsolete file meanwhile.
@@ -120,7 +124,7 @@ fn the_steps_run_in_order_and_only_once() {
     let migrated = run(STEPS, &path).unwrap();
     assert_eq!(migrated, Some(Migrated { from_format: 5, rows: u64::from(ROWS) + 1, damaged_rows: 0 }));
     assert_eq!(run(STEPS, &path).unwrap(), None);
-    assert_eq!(names_in(folder.path()), ["records"]);
+    assert_eq!(names_in(folder.path()), [KEPT_DEFAULTS, "records"]);
 
     let records = Records::open(&path).unwrap();
     assert_eq!(VOLUMES.get(&records, &7).unwrap(), Some((14, "volume-7".to_owned())));
@@ -140,6 +144,17 @@ fn new_records_have_no_migration() {
     drop(Records::open_in(&path, &Format::UNMARKED).unwrap());
     migrate(&path, NOW).unwrap();
     assert_eq!(last_migration(&Records::open(&path).unwrap()).unwrap(), None);
+    assert_eq!(names_in(folder.path()), ["records"]);
+}
+
+#[test]
+fn kept_defaults_that_the_operator_has_deleted_do_not_return() {
+    let (folder, path) = old_folder(|_| {});
+    run(STEPS, &path).unwrap();
+    fs::remove_file(folder.path().join(KEPT_DEFAULTS)).unwrap();
+
+    run(STEPS, &path).unwrap();
+    assert_eq!(names_in(folder.path()), ["records"]);
 }
 
 #[test]
@@ -161,7 +176,7 @@ fn a_crash_at_any_stage_leaves_the_old_records_or_the_new_and_the_next_start_fin
 
             assert_eq!(run(STEPS, &path).unwrap().is_none(), stage == Stage::Swapped);
             assert_eq!(content(&path), new, "{stage:?}");
-            assert_eq!(names_in(image.path()), ["records"]);
+            assert_eq!(names_in(image.path()), [KEPT_DEFAULTS, "records"]);
         }
     }
 }
@@ -268,7 +283,7 @@ fn a_deposit_is_converted_like_the_records_and_only_once() {
 
     assert_eq!(convert_with(STEPS, &path, &Format::UNMARKED, old).unwrap(), new);
     assert_eq!(convert_with(STEPS, &path, &Format::CURRENT, new.clone()).unwrap(), new);
-    assert_eq!(names_in(folder.path()), ["records"]);
+    assert_eq!(names_in(folder.path()), [KEPT_DEFAULTS, "records"]);
 
     let later = Format::parse("format-7-needs-causeway-0.9").unwrap();
     let error = convert_with(STEPS, &path, &later, new).unwrap_err().to_string();

@@ -11,6 +11,7 @@ pub(super) fn open(config: &Config, records: &Records, plugins: &Arc<Plugins>) -
     let pools = Arc::downgrade(plugins);
     Orders::open(OrdersParts {
         region: config.region.name.to_string(),
+        time_zone: config.time_zone().iana_name().unwrap_or("UTC").to_owned(),
         records: records.clone(),
         vault: Arc::clone(plugins.vault()),
         stored_pools: Arc::new(move || pools.upgrade().map(|plugins| plugins.stored()).unwrap_or_default()),

@@ -14,7 +14,8 @@ use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
 use node_config::{Config, Loaded};
 use node_membership::join::{
-    Founding, InitError, InvitationError, JoinError, JoinProgress, Joiner, found_with_approvals, join as join_by_token,
+    Founding, InitError, InvitationError, JoinError, JoinProgress, Joiner, codes_or_issued, found_with_approvals,
+    join as join_by_token,
 };
 use node_membership::{InitialRules, request_rules};
 use node_storage::folder::{DataFolder, FolderError};
@@ -26,6 +27,11 @@ use std::time::Duration;
 /// How long a thread for blocking work stays idle before it ends. The allocator keeps about 2 MiB of freed memory for each
 /// thread. Tokio uses them in turn, so with its default of 10 s, periodic work keeps alive all threads of the largest burst.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(500);
+
+/// The admission cap of a federation that decides by majority.
+const ADMISSION_CAP: u32 = 3;
+/// The notice period of such a federation, and of any with an admission cap.
+const NOTICE_PERIOD: Duration = Duration::from_secs(14 * 86_400);
 
 const COLUMNS: &[Column] = &[
     column("FEDERATION", "federation", Kind::Text),
@@ -54,35 +60,44 @@ pub struct InitArgs {
     /// The federation's display name.
     #[arg(long, value_name = "TEXT", default_value = "causeway")]
     name: String,
-    /// Enterprise codes that this region may register under. Default: those of its pools' identifiers.
+    /// Enterprise codes that this region may register under. Default: those of its pools' identifiers, or else one
+    /// that the federation issues.
     #[arg(long = "enterprise", value_name = "CODE")]
     enterprises: Vec<String>,
     /// How many members must agree to admit, suspend or expel a member, or to change the policy: 1 to 64, or
     /// `majority` of the counted members. With 1, any member decides alone.
-    #[arg(long, value_name = "majority|N", default_value = "1")]
+    #[arg(long, value_name = "majority|N", default_value = "majority")]
     approvals: ApprovalRule,
     /// Admit with at most this many approvals. A member that fewer admitted than --approvals requires is on probation.
-    #[arg(long, value_name = "N", requires = "notice_period")]
+    /// Default: 3 with a majority, and none with a number.
+    #[arg(long, value_name = "N")]
     admission_cap: Option<u32>,
-    /// The length of a probation, and of the absence after which a member leaves the count, as in 14d.
+    /// The length of a probation, and of the absence after which a member leaves the count, as in 14d. Default: 14d with
+    /// a majority or a cap, and otherwise none.
     #[arg(long, value_name = "DURATION", value_parser = node_commands::duration)]
     notice_period: Option<std::time::Duration>,
-    /// The registry's Raft voters, once there are enough members: 1, 3, 5 or 7. Default: 3.
-    #[arg(long, value_name = "N")]
-    voters: Option<u32>,
+    /// The registry's Raft voters, once there are enough members: 1, 3, 5 or 7.
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    voters: u32,
 }
 
 impl InitArgs {
     fn rules(&self) -> Result<InitialRules, CliError> {
-        let notice_ms = self.notice_period.map(|period| u64::try_from(period.as_millis()).unwrap_or(u64::MAX));
-        let rules = Rules { admission_cap: self.admission_cap, notice_ms, ..Rules::default() };
+        // A cap would undercut a number that the founder has chosen.
+        let default_cap = (self.approvals == ApprovalRule::Majority).then_some(ADMISSION_CAP);
+        let admission_cap = self.admission_cap.or(default_cap);
+        let notice_period = self.notice_period.or(admission_cap.and(Some(NOTICE_PERIOD)));
+        let notice_ms = notice_period.map(|period| u64::try_from(period.as_millis()).unwrap_or(u64::MAX));
+        let rules = Rules { admission_cap, notice_ms, ..Rules::default() };
 
-        let policy = self.voters.map(|voters| FederationPolicy { voters, ..FederationPolicy::default() });
-        match rules.problem().or_else(|| policy?.problem()) {
+        let at_genesis = FederationPolicy::default();
+        let voters = (self.voters != at_genesis.voters).then_some(self.voters);
+        let policy = FederationPolicy { voters: self.voters, ..at_genesis };
+        match rules.problem().or_else(|| policy.problem()) {
             Some((field, expected)) => {
                 Err(CliError::usage(format!("--{}: expected {expected}", field.replace('_', "-"))))
             }
-            None => Ok(InitialRules { voters: self.voters, rules }),
+            None => Ok(InitialRules { voters, rules }),
         }
     }
 }
@@ -137,11 +152,11 @@ impl JoinArgs {
 
 /// Runs the node.
 pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
-    let loaded = arguments.load()?;
+    let mut loaded = arguments.load()?;
     let unchosen = unchosen_folder(&loaded);
     let mismatch = loaded.country_problem();
-    let mut config = loaded.config;
-    config.source_file = loaded.file;
+    loaded.config.source_file = loaded.file.clone();
+    let config = &loaded.config;
     app::start_tracing(&config.log)?;
     if let Some(problem) = mismatch {
         tracing::warn!(%problem, "the region's country does not match its city");
@@ -158,7 +173,7 @@ pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
         runtime.worker_threads(config.node.worker_threads);
     }
     let runtime = runtime.enable_all().thread_name("causeway").build().context("starting the runtime")?;
-    let ended = runtime.block_on(app::run(config));
+    let ended = runtime.block_on(app::run(loaded));
     runtime.shutdown_timeout(Duration::from_secs(1));
     match ended? {
         Ended::Told => Ok(Exit::Ok),
@@ -224,11 +239,11 @@ fn enterprises_of(config: &Config) -> Vec<String> {
 pub fn init(arguments: &InitArgs, context: &Context) -> Result<Exit, CliError> {
     let config = arguments.node.load_for_admission()?;
     let given = &arguments.enterprises;
-    let enterprises = if given.is_empty() { enterprises_of(&config) } else { given.clone() };
+    let known = if given.is_empty() { enterprises_of(&config) } else { given.clone() };
+    let enterprises = codes_or_issued(&known, Some(config.region.name.as_str()));
     for code in &enterprises {
         check_enterprise(code).map_err(|error| CliError::usage(format!("--enterprise {code}: {error}")))?;
     }
-    let cannot_register = enterprises.is_empty();
     let rules = arguments.rules()?;
     let folder = DataFolder::open(&config.data.dir).map_err(folder)?;
     let founding = Founding {
@@ -251,13 +266,6 @@ pub fn init(arguments: &InitArgs, context: &Context) -> Result<Exit, CliError> {
         "region": config.region.name, "data_dir": config.data.dir,
     });
     context.output.one(&answer, COLUMNS, "member")?;
-    if cannot_register {
-        let region = &config.region.name;
-        context.output.say(format!(
-            "this region cannot register identifiers without an enterprise code: once its node runs, add one with `causeway \
-             member enterprises {region} --enterprise CODE`"
-        ));
-    }
     context.output.next("causeway node --config FILE, then causeway member invite");
     Ok(Exit::Ok)
 }
@@ -320,7 +328,26 @@ pub async fn join_async(arguments: &JoinArgs, context: &Context) -> Result<Exit,
 #[cfg(test)]
 mod tests {
     use super::*;
+    use clap::FromArgMatches as _;
     use node_config::ConfigInput;
+
+    #[test]
+    fn a_federation_decides_by_majority_unless_its_founder_names_a_number() {
+        let chosen = |line: &str| {
+            let matches = InitArgs::augment_args(clap::Command::new("init")).get_matches_from(line.split(' '));
+            let arguments = InitArgs::from_arg_matches(&matches).unwrap();
+            let InitialRules { voters, rules } = arguments.rules().unwrap();
+            (arguments.approvals, voters, rules.admission_cap, rules.notice_ms)
+        };
+        let two_weeks = Some(14 * 86_400_000);
+
+        assert_eq!(chosen("init"), (ApprovalRule::Majority, Some(5), Some(3), two_weeks));
+        assert_eq!(chosen("init --approvals 5 --voters 3"), (ApprovalRule::Count(5), None, None, None));
+        assert_eq!(
+            chosen("init --approvals 5 --admission-cap 2"),
+            (ApprovalRule::Count(5), Some(5), Some(2), two_weeks)
+        );
+    }
 
     #[test]
     fn a_node_reports_the_default_data_folder() {

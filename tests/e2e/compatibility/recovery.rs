@@ -37,6 +37,36 @@ fn assert_has_the_users_and_ended_tasks(ring: &ReleasedRing, stored: &Value) {
     assert_eq!(storage["damaged_rows"], json!({}));
 }
 
+/// The recorded configuration sets no booking terms.
+fn assert_keeps_the_old_defaults(ring: &ReleasedRing) {
+    let printed = ring.output(&["config", "print", "conf/beijing.toml", "--effective", "--source"]);
+    let is_kept = |line: &str| line.starts_with("share_percent = 100") && line.ends_with("kept-defaults.toml");
+    assert!(printed.lines().any(is_kept), "{printed}");
+
+    let log = std::fs::read_to_string(ring.path().join("beijing.log")).unwrap();
+    assert!(log.contains("keeping the defaults of an earlier release"), "{log}");
+}
+
+#[test]
+fn a_new_standby_and_a_new_backup_get_the_kept_defaults() {
+    let release = Release("fa05151".to_owned());
+    let mut ring =
+        ReleasedRing::start(&binary("causeway").unwrap(), &release.file("data.tar.xz"), release.recorded_at());
+    assert_keeps_the_old_defaults(&ring);
+
+    let kept_in = |data_dir: &str, ring: &ReleasedRing| {
+        std::fs::read_to_string(ring.path().join(data_dir).join("kept-defaults.toml")).ok()
+    };
+    let kept = kept_in("ring/beijing", &ring);
+
+    ring.start_standby();
+    ring.wait_until("the standby has the kept defaults", || kept_in(&format!("ring/{STANDBY}"), &ring) == kept);
+
+    ring.text("beijing", &["backup", "new.backup", "--no-artifacts"]);
+    ring.output(&["restore", "new.backup", "--config", "conf/beijing.toml", "--set", "data.dir=restored"]);
+    assert_eq!(kept_in("restored", &ring), kept);
+}
+
 #[test]
 fn a_released_standby_takes_over_with_the_regions_tasks() {
     for release in releases_with_a_standby_and_a_backup() {
@@ -44,6 +74,7 @@ fn a_released_standby_takes_over_with_the_regions_tasks() {
         std::fs::rename(ring.path().join("ring").join(STANDBY), ring.path().join("ring/beijing")).unwrap();
         ring.start_nodes();
         assert_eq!(ring.json("beijing", &["standby", "status"])["role"], "active");
+        assert_keeps_the_old_defaults(&ring);
 
         let stored = &release.expected()["stored"];
         assert_has_the_users_and_ended_tasks(&ring, stored);
@@ -64,6 +95,7 @@ fn a_released_backup_passes_a_drill_and_is_restored_with_its_escrow() {
         let report = || ring.json("beijing", &["restore", "--status"]);
         ring.wait_until("the restored node has caught up", || report()["finished"] == true);
         assert_eq!(report()["objects"], "recovered");
+        assert_keeps_the_old_defaults(&ring);
 
         let stored = &release.expected()["stored"];
         assert_has_the_users_and_ended_tasks(&ring, stored);

@@ -16,8 +16,8 @@ fn pool(cpu_model: &str, servers: u32) -> String {
 async fn reconfigure(ring: &mut Ring, original: &str, pool: &str) {
     let node = &mut ring.nodes[0];
     node.kill().unwrap();
-    std::fs::write(&node.config, format!("{original}\n{pool}\n[identifiers]\nautomatic = true\nsettle_ms = 0\n"))
-        .unwrap();
+    let automatic = original.replace("automatic = false", "automatic = true\nsettle_ms = 0");
+    std::fs::write(&node.config, format!("{automatic}\n{pool}\n")).unwrap();
     node.start().unwrap();
     node.wait_up(WAIT_TIMEOUT).await.unwrap();
 }
@@ -37,7 +37,7 @@ async fn identifiers_follow_the_pools_with_one_write_for_each_change() {
         Ring::start_on_first_dictionary(RingOptions { backend: "fake", ..RingOptions::default() }).await.unwrap();
     let original = std::fs::read_to_string(&ring.nodes[0].config).unwrap();
     let get = async |ring: &Ring, path: &str| ring.client(0).unwrap().get(path, vec![]).await.unwrap();
-    assert_eq!(get(&ring, "/v1/registry").await["identifiers"], 0, "nothing is automatic by default");
+    assert_eq!(get(&ring, "/v1/registry").await["identifiers"], 0, "nothing is automatic yet");
 
     // The explicit identifier is registered. The unknown CPU needs the generic code of release 2.
     reconfigure(&mut ring, &original, &pool("MYOWNCPU", 2)).await;

@@ -331,6 +331,31 @@ fn a_configuration_is_compared_with_the_dictionary_and_the_machine() {
 }
 
 #[test]
+fn init_gives_safe_defaults_and_the_node_completes_invitations_and_tariffs() {
+    let machine = Machine::new();
+    write_config(&machine.path("node.toml"), "city = \"UDEFRA\"", "GENCPU");
+    machine.expect(0, "init --config node.toml", "");
+    machine.expect(0, "setup --start", "");
+
+    let policy = machine.json("member policy");
+    assert!(policy["majority"] == true && policy["voters"] == 5, "{policy}");
+    let terms = items(&machine.json("booking terms")).remove(0);
+    assert!(terms["share_percent"] == 50 && terms["can_be_blocked_for_free"] == false, "{terms}");
+
+    machine.expect(0, "member invite", "");
+    let invitation = items(&machine.json("member invitations")).remove(0);
+    let founder = items(&machine.json("member list")).remove(0);
+    for codes in [&invitation["enterprises"], &founder["enterprise_codes"]] {
+        assert!(codes[0].as_str().is_some_and(|code| code.starts_with('P')), "{codes}");
+    }
+
+    let undated = "name = 't'\npool = 'p'\ncurrency = 'EUR'\nprice.server_hour = 1\n";
+    machine.expect(0, "tariff set -", undated);
+    let tariff = machine.json("tariff get t");
+    assert!(tariff["state"] == "current" && tariff["time_zone"] == "Europe/Berlin", "{tariff}");
+}
+
+#[test]
 fn an_identifier_can_be_written_without_a_node() {
     let machine = Machine::new();
     let template = machine.expect(0, "id template", "");

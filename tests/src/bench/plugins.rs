@@ -94,7 +94,7 @@ async fn read(client: &Client, path: &str) -> Result<Vec<u8>, CliError> {
 pub async fn swap(tasks: u64, per_second: u64) -> anyhow::Result<Value> {
     let programs = Programs::new()?;
     let (first, second) = (programs.copy("causeway-adapter-local", 1)?, programs.copy("causeway-adapter-local", 2)?);
-    let extra = programs.section() + &entry("own", &first, "{ runs_dir = \"{dir}/runs\" }")?;
+    let extra = programs.section() + &entry("own", &first, "{ runs_dir = \"{dir}/runs\", devices.required = false }")?;
     let servers = u32::try_from(tasks / 80 + 1)?;
     let ring =
         Ring::start(RingOptions { nodes: 1, backend: "own", servers, extra, ..RingOptions::production() }).await?;
@@ -200,7 +200,8 @@ pub async fn swap(tasks: u64, per_second: u64) -> anyhow::Result<Value> {
 
 /// Resident memory of a node and of `plugins` idle plugins: one `local`, the others `fake`.
 pub async fn idle(plugins: u64) -> anyhow::Result<Value> {
-    let mut extra = entry("own", &binary("causeway-adapter-local")?, "{ runs_dir = \"{dir}/runs\" }")?;
+    let mut extra =
+        entry("own", &binary("causeway-adapter-local")?, "{ runs_dir = \"{dir}/runs\", devices.required = false }")?;
     let fake = binary("causeway-adapter-fake")?;
     for number in 1..plugins {
         extra += &entry(&format!("idle-{number}"), &fake, "{}")?;

@@ -57,7 +57,10 @@ impl Network {
             ensure!(write.status()?.success(), "cannot write the launcher");
 
             let (name, dir) = (format!("r{at}"), network.folder().join(format!("r{at}")));
-            let text = config_text(at, &dir, options, &MeshPlace { port: Self::MESH_PORT, dial_map: "" });
+            let mut text = config_text(at, &dir, options, &MeshPlace { port: Self::MESH_PORT, dial_map: "" });
+            // Runs share their node's namespace, as they do in a federation on loopback.
+            super::timers::add_to(&mut text, &[("adapters.local.prefer_outbound", false)]);
+
             let config = dir.with_extension("toml");
             std::fs::write(&config, text.replace("/ip4/127.0.0.1/", &format!("/ip4/{}/", Self::address(at))))?;
             network.nodes.push(NodeProcess::new(&network.launcher(at), &name, &dir, &config));

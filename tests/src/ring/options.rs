@@ -10,6 +10,25 @@ use std::time::Duration;
 /// GB/T 2260 codes that put consecutive nodes in different cities.
 const CITIES: [&str; 7] = ["G110100", "G210200", "G330700", "G440100", "G310100", "G510100", "G420100"];
 
+/// Where a test federation differs from the defaults, unless its options set the key.
+const SETTINGS: &[(&str, &str)] = &[
+    // The pools declare chips that the machine lacks.
+    ("adapters.local.devices.required", "false"),
+    // Tests also run where runs cannot be confined fully. Those of the sandbox turn these on.
+    ("adapters.local.require_isolation", "false"),
+    ("adapters.local.filter_syscalls", "false"),
+    // Tests count the registry's writes, and register identifiers themselves.
+    ("identifiers.automatic", "false"),
+    // Tests compute days and months in UTC.
+    ("billing.time_zone", "\"UTC\""),
+    // Tests book whole pools, and set the fees that they check.
+    ("bookings.share_percent", "100"),
+    ("bookings.allow_unpriced", "true"),
+    ("bookings.notice_s", "0"),
+    ("bookings.late_fee_percent", "0"),
+    ("bookings.fee_percent", "0"),
+];
+
 /// Options for a test federation.
 #[derive(Debug, Clone)]
 pub struct RingOptions {
@@ -172,6 +191,7 @@ enabled = true
         ballast = if options.disk_mib.is_some() { 32 << 20 } else { 0 },
     );
 
+    timers::add_to(&mut config, SETTINGS);
     timers::add_to(&mut config, &options.timers.concat());
     if !options.keeps_default_timers {
         timers::add_to(&mut config, timers::ALWAYS);

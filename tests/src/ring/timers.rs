@@ -21,9 +21,9 @@ pub const RECEIPTS: &[Timer] = &[("billing.interim_every_s", 1)];
 /// Peers sign the audit log.
 pub const AUDIT: &[Timer] = &[("audit.checkpoint_interval_ms", 100)];
 
-/// Adds `timers` to the text of a configuration, except those that it sets already.
-pub(super) fn add_to(config: &mut String, timers: &[Timer]) {
-    for (path, value) in timers {
+/// Adds `settings` to the text of a configuration, except those that it sets already.
+pub(super) fn add_to(config: &mut String, settings: &[(&str, impl std::fmt::Display)]) {
+    for (path, value) in settings {
         let (section, key) = path.rsplit_once('.').expect("a key with its section");
         if config.contains(&format!("\n{key} =")) {
             continue;

@@ -40,7 +40,7 @@ impl AcceleratorOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DeviceOptions {
-    /// Whether declared chips are offered only if the machine has devices of their model. Default false.
+    /// Whether declared chips are offered only if the machine has devices of their model. Default true.
     pub required: bool,
     /// Whether runs with chips in the machine's network get its RDMA devices. Default true.
     pub rdma: bool,
@@ -61,7 +61,7 @@ pub struct DeviceOptions {
 impl Default for DeviceOptions {
     fn default() -> Self {
         Self {
-            required: false,
+            required: true,
             rdma: true,
             cdi_dirs: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
             chips: Vec::new(),

@@ -69,6 +69,8 @@ pub fn held_or_excused(backend: &str, results: &[CaseResult]) {
 pub fn config(runs_dir: &Path) -> LocalConfig {
     let mut config = LocalConfig::new(runs_dir, env!("CARGO_BIN_EXE_causeway-run-supervisor"), vec![pool("local")]);
     config.supervisor_args = Vec::new();
+    // The pool declares chips that the machine lacks.
+    config.accelerators.devices.required = false;
     config
 }
 

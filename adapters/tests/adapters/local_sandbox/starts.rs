@@ -125,7 +125,8 @@ async fn the_small_supervisor_is_used_only_if_it_matches_the_main_program() {
     install(&main, "false", 0o755);
 
     let started = async || {
-        let config = LocalConfig::new(dir.path().join("runs"), &main, vec![common::pool("local")]);
+        let mut config = LocalConfig::new(dir.path().join("runs"), &main, vec![common::pool("local")]);
+        config.accelerators.devices.required = false;
         let adapter = LocalAdapter::new(config).await.unwrap();
         assert_eq!(run(&adapter, request(&["/bin/true"])).await.reason, None);
         fs::read_to_string(dir.path().join("started")).unwrap()

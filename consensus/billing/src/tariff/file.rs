@@ -27,7 +27,7 @@ struct File {
     pool: String,
     currency: Code,
     time_zone: Option<Zone>,
-    first_day: Day,
+    first_day: Option<Day>,
     last_day: Option<Day>,
     #[serde(default)]
     egress_includes_checkpoints: bool,
@@ -297,7 +297,7 @@ fn as_ascii(text: &str) -> String {
     text.chars().filter_map(plain).collect()
 }
 
-fn tariff_of(file: File, default_zone: &TimeZone) -> Result<Tariff, String> {
+fn tariff_of(file: File, default_zone: &TimeZone, default_start: Option<Timestamp>) -> Result<Tariff, String> {
     let (rates, prices, week) = rates_of(&file)?;
     let egress_gib_micro = file.price.prices.get(Item::Egress);
     if file.egress_includes_checkpoints && egress_gib_micro == 0 {
@@ -305,7 +305,13 @@ fn tariff_of(file: File, default_zone: &TimeZone) -> Result<Tariff, String> {
     }
     let spot = file.spot.as_ref().map(Spot::terms).transpose()?;
     let zone = file.time_zone.map_or_else(|| default_zone.clone(), |zone| zone.0);
-    let (first_day, last_day) = (file.first_day.0, file.last_day.map(|day| day.0));
+    let day_of = |at: Timestamp| {
+        let instant = jiff::Timestamp::from_millisecond(at.0 as i64).unwrap_or_default();
+        zone.to_datetime(instant).date()
+    };
+    let stated_day = file.first_day.map(|day| day.0);
+    let first_day = stated_day.or_else(|| default_start.map(day_of)).ok_or("missing field `first_day`")?;
+    let last_day = file.last_day.map(|day| day.0);
     if let Some(last_day) = last_day.filter(|last_day| *last_day < first_day) {
         return Err(format!("`last_day` {last_day} is before `first_day` {first_day}"));
     }
@@ -341,14 +347,43 @@ fn tariff_of(file: File, default_zone: &TimeZone) -> Result<Tariff, String> {
 }
 
 impl Tariff {
-    /// Reads a tariff's file. `default_zone` applies unless the file names a time zone.
+    /// Reads a file that has a first day. `default_zone` applies unless the file names a time zone.
     pub fn parse(text: &str, default_zone: &TimeZone) -> Result<Self, TariffError> {
-        if text.len() > FILE_BYTES_MAX {
-            return Err(TariffError::File(format!(
-                "a tariff has at most {FILE_BYTES_MAX} bytes, found {}",
-                text.len()
-            )));
+        tariff_of(File::parse(text)?, default_zone, None).map_err(TariffError::File)
+    }
+
+    /// Like [`Self::parse`], but without a first day the tariff begins on the day of `default_start` in its zone. Also
+    /// returns the file with that day written into it, so that it means the same whenever it is read again.
+    pub fn complete(
+        text: &str,
+        default_zone: &TimeZone,
+        default_start: Timestamp,
+    ) -> Result<(Self, String), TariffError> {
+        let file = File::parse(text)?;
+        let is_complete = file.first_day.is_some();
+        let tariff = tariff_of(file, default_zone, Some(default_start)).map_err(TariffError::File)?;
+        if is_complete {
+            return Ok((tariff, text.to_owned()));
         }
+
+        // The added line may take the file over its limit.
+        let completed = format!("first_day = {}\n{}", tariff.first_day, text.trim_start_matches('\u{feff}'));
+        check_size(&completed)?;
+        Ok((tariff, completed))
+    }
+}
+
+fn check_size(text: &str) -> Result<(), TariffError> {
+    if text.len() > FILE_BYTES_MAX {
+        return Err(TariffError::File(format!("a tariff has at most {FILE_BYTES_MAX} bytes, found {}", text.len())));
+    }
+    Ok(())
+}
+
+impl File {
+    fn parse(text: &str) -> Result<Self, TariffError> {
+        check_size(text)?;
+
         let text = text.trim_start_matches('\u{feff}');
         let located = |error: toml::de::Error, text: &str| match error.span().filter(|span| span.end > 0) {
             Some(span) => {
@@ -364,6 +399,6 @@ impl Tariff {
             let text = as_ascii(text);
             toml::from_str(&text).map_err(|error| located(error, &text))
         });
-        file.and_then(|file| tariff_of(file, default_zone)).map_err(TariffError::File)
+        file.map_err(TariffError::File)
     }
 }

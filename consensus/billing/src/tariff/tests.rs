@@ -243,3 +243,17 @@ fn the_starts_of_coming_rates_include_each_rate_and_the_end_of_the_tariff() {
     assert_eq!(starts[..4], [now, at("2027-01-06T22:00+01"), at("2027-01-11T09:00+01"), at("2028-01-01T00:00+01")]);
     assert_eq!(schedule.rate_starts(now..at("2027-01-06T22:00+01")), [now]);
 }
+
+#[test]
+fn a_missing_first_day_is_today_in_the_tariffs_zone_and_is_written_into_the_file() {
+    // Half past midnight on 2027-03-02 in Berlin.
+    let now = Timestamp("2027-03-01T23:30:00Z".parse::<jiff::Timestamp>().unwrap().as_millisecond() as u64);
+    let undated = format!("\u{feff}{}", FILE.replace("first_day = 2027-01-01\n", ""));
+
+    let (tariff, text) = Tariff::complete(&undated, &TimeZone::UTC, now).unwrap();
+    assert_eq!(tariff.first_day.to_string(), "2027-03-02");
+    assert!(tariff.span.contains(&now));
+    assert_eq!(Tariff::parse(&text, &TimeZone::UTC).unwrap().span, tariff.span);
+
+    assert_eq!(Tariff::complete(FILE, &TimeZone::UTC, now).unwrap().1, FILE);
+}

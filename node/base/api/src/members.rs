@@ -324,7 +324,7 @@ pub struct InviteRequest {
     /// If set, only the region with this name may use the token.
     #[serde(default)]
     pub region: Option<String>,
-    /// Enterprise codes under which the new member may register.
+    /// Enterprise codes under which the new member may register. If there is none, the node issues one.
     #[serde(default)]
     pub enterprises: Vec<String>,
     /// Lifetime of the token in seconds, 60 to 2592000. Default: one day.

@@ -51,12 +51,15 @@ section! {
         pub isolation: Isolation = Isolation::Auto,
         /// If true, and this machine cannot enforce the isolation or the CPU, memory and storage limits of runs, `local`
         /// pools decline other regions' tasks and still run this region's. `causeway doctor` names what is missing.
-        pub require_isolation: bool = false,
+        pub require_isolation: bool = true,
+        /// Whether a `local` pool that sets no `network` gets `outbound`, if this machine can provide that and
+        /// `mesh.listen` is not only loopback. Otherwise its runs share this machine's network.
+        pub prefer_outbound: bool = true,
         /// Whether the system calls of runs are filtered, as in a container. See docs/operate/security.md.
         /// Workers take this key and the next two when they start, unless their own `[local]` differs.
-        pub filter_syscalls: bool = false,
+        pub filter_syscalls: bool = true,
         /// Whether `network = "outbound"` also rejects private addresses, except those of the resolver, the mirrors,
-        /// the proxy and the store. A `local` pool or a worker that sets no `network` then refuses runs.
+        /// the proxy and the store. A `local` pool or a worker that is left without a `network` then refuses runs.
         pub close_private_addresses: bool = false,
         /// What else stays reachable then, as in `["git.example.org:443", "10.1.2.0/24"]`.
         pub private_exceptions: Vec<Destination> = Vec::new(),

@@ -17,8 +17,9 @@ section! {
         /// Seconds after which a receipt that its buyer has not answered counts as a dispute, 1 to 31536000. It does
         /// not apply to regions that have never signed a receipt.
         pub answer_within_s: u64 = 86_400,
-        /// The IANA time zone in which this region's billing months end, such as `Asia/Shanghai`.
-        pub time_zone: String = "UTC".to_owned(),
+        /// The IANA time zone of this region's billing months, tariffs and working hours, such as `Asia/Shanghai`.
+        /// Empty: that of `region.city`, or this machine's if the city's is not known.
+        pub time_zone: String = String::new(),
         /// Days for which an ended month stays open for late receipts before its statement is issued, 0 to 28.
         pub grace_days: u64 = 3,
         /// Days from a statement to the due date of its invoices, 0 to 365.
@@ -40,13 +41,6 @@ section! {
     }
 }
 
-impl BillingSection {
-    /// The zone that `time_zone` names. Validation refuses an unknown name.
-    pub fn zone(&self) -> TimeZone {
-        TimeZone::get(&self.time_zone).unwrap_or(TimeZone::UTC)
-    }
-}
-
 impl Check {
     pub(super) fn billing(&mut self, config: &Config) {
         let billing = &config.billing;
@@ -57,7 +51,7 @@ impl Check {
         self.range("billing.payment_days", billing.payment_days, 0..=365);
         self.range("billing.tax_percent", billing.tax_percent, 0.0..=100.0);
         self.range("billing.tax_percent_max", billing.tax_percent_max, 0.0..=100.0);
-        if TimeZone::get(&billing.time_zone).is_err() {
+        if !billing.time_zone.is_empty() && TimeZone::get(&billing.time_zone).is_err() {
             let hint = "use an IANA name, such as `Asia/Shanghai`";
             self.refuse("billing.time_zone", format!("{:?} is not a time zone", billing.time_zone), Some(hint));
         }

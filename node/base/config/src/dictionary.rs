@@ -25,14 +25,6 @@ impl RegionConfig {
 }
 
 impl Config {
-    /// Whether the configuration uses codes that release 1 lacks and the newest built-in release has. Derived
-    /// identifiers do, because they fall back to generic codes.
-    pub fn needs_latest_dictionary(&self) -> bool {
-        let is_new =
-            |model| Dictionary::first().chips.get(model).is_none() && Dictionary::latest().chips.get(model).is_some();
-        self.identifiers.automatic || self.models().any(|(_, model, _)| is_new(model))
-    }
-
     /// The key, code and kind of every CPU and accelerator model that the pools declare.
     fn models(&self) -> impl Iterator<Item = (String, &str, ChipKind)> {
         self.pools.iter().enumerate().flat_map(|(pool_index, pool)| {
@@ -162,7 +154,5 @@ mod tests {
         assert!(unknown.contains("use GENCPU") && unknown.contains("did you mean NVH800S80?"), "{unknown}");
         assert!(problems("NVT4", "NVT4", &latest).contains("NVT4 is of kind GPU, not CPU"));
         assert!(problems("GENCPU", "NVT4", &Dictionary::first()).contains("dict upgrade"));
-        assert!(pool("GENCPU", "NVT4").config.needs_latest_dictionary());
-        assert!(!pool("INX8480P", "FUTURE").config.needs_latest_dictionary());
     }
 }

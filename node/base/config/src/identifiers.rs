@@ -9,8 +9,8 @@ section! {
     /// Automatic identifiers for this region's pools. See docs/reference/identifiers.md.
     pub struct IdentifiersSection {
         /// Whether the node registers and revises its pools' identifiers. A pool without `identifiers` then gets one
-        /// for each server class, derived from its inventory. `causeway setup` turns this on.
-        pub automatic: bool = false,
+        /// for each server class, derived from its inventory.
+        pub automatic: bool = true,
         /// Enterprise code of derived identifiers. Empty: the first code that this member may register under.
         pub enterprise: String = String::new(),
         /// Industry code of derived identifiers. Empty: data centre services (GI6450 in China, SJ6311 elsewhere).

@@ -1,4 +1,5 @@
-//! The node's configuration. In rising precedence: defaults, one TOML file, `CAUSEWAY_SECTION__KEY` variables, flags.
+//! The node's configuration. In rising precedence: defaults, those that an upgrade has kept, one TOML file,
+//! `CAUSEWAY_SECTION__KEY` variables, flags.
 //!
 //! An unknown key is an error that gives its location and the most similar known key. Values are validated once, here.
 //! Other crates receive their typed section and interpret it.
@@ -45,6 +46,7 @@ mod storage;
 mod tests;
 mod text;
 mod tickets;
+mod time_zone;
 mod traces;
 mod transfers;
 mod validate;

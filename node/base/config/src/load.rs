@@ -3,6 +3,7 @@
 use crate::config::Config;
 use crate::error::{ConfigError, ConfigProblem};
 use crate::keys::{KeyTree, check_path};
+use crate::paths::KEPT_DEFAULTS_FILE;
 use crate::validate::validate;
 use figment::error::{Actual, Kind};
 use figment::value::{Dict, Map, Value};
@@ -122,18 +123,74 @@ pub(crate) fn read(input: &ConfigInput) -> Result<Loaded, ConfigError> {
     }
 
     let mut loaded = Loaded { config: Config::default(), file: input.file.clone(), text, figment };
-    loaded.config = loaded.figment.extract().map_err(|error| ConfigError::Refused {
-        problems: error.into_iter().map(|one| loaded.problem_of(&one)).collect(),
-    })?;
-    if loaded.place_of("region.country").is_empty()
-        && let Some(country) = loaded.config.region.country_of_city()
-    {
-        loaded.config.region.country = country;
-    }
+    loaded.config = loaded.extract()?;
     Ok(loaded)
 }
 
+/// Appends the values of `table` with their dotted keys, each in the form of a flag's value.
+fn flatten(prefix: &str, table: &toml::Table, values: &mut Vec<(String, String)>) {
+    for (name, value) in table {
+        let key = format!("{prefix}{name}");
+        match value {
+            toml::Value::Table(below) => flatten(&format!("{key}."), below, values),
+            toml::Value::String(text) => values.push((key, text.clone())),
+            other => values.push((key, other.to_string())),
+        }
+    }
+}
+
 impl Loaded {
+    /// The configuration that the node runs with: a key that no source sets has the value from
+    /// [`Config::kept_defaults_file`], if that has one.
+    ///
+    /// A migration or the mirror of a pair creates that file, so a node calls this only when its data folder is final.
+    pub fn with_kept_defaults(&self) -> Result<Self, ConfigError> {
+        let path = self.config.kept_defaults_file();
+        let mut loaded = self.clone();
+        if !path.exists() {
+            return Ok(loaded);
+        }
+
+        let text = std::fs::read(&path)
+            .and_then(|bytes| crate::decode_text(&bytes))
+            .map_err(|source| ConfigError::Read { path: path.clone(), source })?;
+        let table: toml::Table = toml::from_str(&text).map_err(|error| ConfigError::Syntax {
+            path: path.clone(),
+            line: error.span().map_or(1, |span| line_at(&text, span.start)),
+            message: error.message().to_owned(),
+        })?;
+        let mut values = Vec::new();
+        flatten("", &table, &mut values);
+
+        let tree = KeyTree::known();
+        let mut problems = Vec::new();
+        for (key, value) in values.iter().filter(|(key, _)| self.place_of(key).is_empty()) {
+            loaded.figment = set(loaded.figment, path.display().to_string(), key, value, &tree, &mut problems);
+        }
+        if !problems.is_empty() {
+            return Err(ConfigError::Refused { problems });
+        }
+
+        loaded.config = loaded.extract()?;
+        loaded.config.source_file.clone_from(&self.config.source_file);
+        loaded.refuse(validate(&loaded.config))?;
+        Ok(loaded)
+    }
+
+    /// The merged values, with the country derived if no source sets it.
+    fn extract(&self) -> Result<Config, ConfigError> {
+        let mut config: Config = self.figment.extract().map_err(|error| ConfigError::Refused {
+            problems: error.into_iter().map(|one| self.problem_of(&one)).collect(),
+        })?;
+
+        if self.place_of("region.country").is_empty()
+            && let Some(country) = config.region.country_of_city()
+        {
+            config.region.country = country;
+        }
+        Ok(config)
+    }
+
     /// Fails if there are `problems`, and adds the location of each.
     fn refuse(&self, mut problems: Vec<ConfigProblem>) -> Result<(), ConfigError> {
         for problem in &mut problems {
@@ -142,7 +199,7 @@ impl Loaded {
         if problems.is_empty() { Ok(()) } else { Err(ConfigError::Refused { problems }) }
     }
 
-    /// Where a key's value came from: `default`, `file:line`, a variable or a flag.
+    /// Where a key's value came from: `default`, the file of kept defaults, `file:line`, a variable or a flag.
     pub fn source_of(&self, key: &str) -> String {
         let place = self.place_of(key);
         if place.is_empty() { "default".to_owned() } else { place }
@@ -155,7 +212,9 @@ impl Loaded {
             Some(file) if file.display().to_string() == name => {
                 line_of(&self.text, key).map_or_else(|| name.to_owned(), |line| format!("{name}:{line}"))
             }
-            _ if name.starts_with("CAUSEWAY_") || name.starts_with("--set") => name.to_owned(),
+            _ if name.starts_with("CAUSEWAY_") || name.starts_with("--set") || name.ends_with(KEPT_DEFAULTS_FILE) => {
+                name.to_owned()
+            }
             _ => String::new(),
         }
     }

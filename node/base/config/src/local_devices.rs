@@ -45,10 +45,10 @@ mod tests {
 
     #[test]
     fn devices_are_checked_and_survive_printing_and_backups() {
-        let text = "[adapters.local.devices]\nrequired = true\n[[adapters.local.devices.chips]]\nmodel = 'MLU370'\n\
+        let text = "[adapters.local.devices]\nrequired = false\n[[adapters.local.devices.chips]]\nmodel = 'MLU370'\n\
             nodes = { 0 = ['/dev/a'] }\nenv = { A = '{ids}' }\n";
         let loaded = load(text).unwrap();
-        assert!(loaded.config.adapters.local.devices.required);
+        assert!(!loaded.config.adapters.local.devices.required);
         for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml()] {
             assert_eq!(load(&text).unwrap().config, loaded.config);
         }

@@ -3,6 +3,8 @@
 use crate::Config;
 use std::path::PathBuf;
 
+pub(crate) const KEPT_DEFAULTS_FILE: &str = "kept-defaults.toml";
+
 impl Config {
     /// The folder of keys; only its owner may enter it.
     pub fn keys_dir(&self) -> PathBuf {
@@ -17,6 +19,11 @@ impl Config {
     /// The file that names the addresses of the running node.
     pub fn node_file(&self) -> PathBuf {
         self.data.dir.join("node.json")
+    }
+
+    /// The file in which an upgrade has left the defaults of the region's earlier release, if it had others.
+    pub fn kept_defaults_file(&self) -> PathBuf {
+        self.data.dir.join(KEPT_DEFAULTS_FILE)
     }
 
     /// The registry's directory, with `log` and `state/<generation>`.

@@ -7,6 +7,11 @@ use crate::validate::Check;
 use adapter_machine::{Destination, LocalConfig, SandboxOptions, UidRange};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::LazyLock;
+
+/// Whether runs on this machine can have the `outbound` network, and would reach anything through it.
+static HAS_OUTBOUND: LazyLock<bool> =
+    LazyLock::new(|| Network::Outbound.probe().is_none() && Network::Outbound.check_ipv4("").is_none());
 
 impl Check {
     pub(super) fn pool_networks(&mut self, config: &Config) {
@@ -21,9 +26,20 @@ impl Check {
 }
 
 impl Config {
-    /// The networks of the pools that set one, by pool name.
+    /// The networks of the pools that set one or get one by default, by pool name.
     pub fn pool_networks(&self) -> BTreeMap<String, Network> {
-        self.pools.iter().filter_map(|pool| Some((pool.name.clone(), pool.network?))).collect()
+        let networks = self.pools.iter().filter_map(|pool| {
+            let is_outbound = || pool.backend == "local" && self.prefers_outbound() && *HAS_OUTBOUND;
+            let network = pool.network.or_else(|| is_outbound().then_some(Network::Outbound))?;
+            Some((pool.name.clone(), network))
+        });
+        networks.collect()
+    }
+
+    /// A region on loopback is a trial, whose runs use this machine's services.
+    fn prefers_outbound(&self) -> bool {
+        let is_loopback = |address: &String| address.starts_with("/ip4/127.") || address.starts_with("/ip6/::1/");
+        self.adapters.local.prefer_outbound && !self.mesh.listen.iter().all(is_loopback)
     }
 
     /// Builds the `local` backend's settings. `supervisor_exe` is the path of the running executable.
@@ -91,14 +107,14 @@ impl Config {
     }
 
     /// Returns a warning for each pool whose network needs a program or device that this machine lacks. The node
-    /// starts anyway, and the pool refuses runs. With `require_isolation`, also warns of a pool that sets no network.
+    /// starts anyway, and the pool refuses runs. With `require_isolation`, also warns of a pool that has no network.
     pub fn network_warnings(&self) -> Vec<String> {
         let networks = self.pool_networks();
         let warnings =
             networks.iter().filter_map(|(pool, network)| network.check(pool).or_else(|| network.check_ipv4(pool)));
         let isolated =
             self.pools.iter().filter(|pool| pool.backend == "local" && self.adapters.local.require_isolation);
-        let unchosen = isolated.filter(|pool| pool.network.is_none());
+        let unchosen = isolated.filter(|pool| !networks.contains_key(&pool.name));
         warnings.chain(unchosen.map(|pool| Network::unchosen(&pool.name))).map(|warning| warning.to_string()).collect()
     }
 }
@@ -150,11 +166,27 @@ mod tests {
     }
 
     #[test]
+    fn a_pool_that_other_machines_can_use_is_outbound_if_the_machine_allows() {
+        let pools = pool("a", "local", "") + &pool("b", "local", "network = 'host'") + &pool("c", "fake", "");
+        let networks = |settings: &str| {
+            let networks = load(&format!("{settings}\n{pools}")).unwrap().config.pool_networks();
+            ["a", "b", "c"].map(|name| networks.get(name).copied())
+        };
+        let public = "mesh.listen = ['/ip4/0.0.0.0/tcp/7481']";
+        let stated = [None, Some(Network::Host), None];
+
+        assert_eq!(networks(public), [super::HAS_OUTBOUND.then_some(Network::Outbound), Some(Network::Host), None]);
+        assert_eq!(networks(&format!("{public}\nadapters.local.prefer_outbound = false")), stated);
+        assert_eq!(networks(""), stated);
+    }
+
+    #[test]
     fn an_isolated_pool_must_choose_its_network() {
         let pools = pool("a", "local", "") + &pool("b", "local", "network = 'host'") + &pool("c", "fake", "");
-        assert_eq!(load(&pools).unwrap().config.network_warnings(), [""; 0]);
-        let isolated = load(&format!("[adapters.local]\nrequire_isolation = true\n{pools}")).unwrap();
-        let warnings = isolated.config.network_warnings();
+        let relaxed = load(&format!("[adapters.local]\nrequire_isolation = false\n{pools}")).unwrap();
+        assert_eq!(relaxed.config.network_warnings(), [""; 0]);
+
+        let warnings = load(&pools).unwrap().config.network_warnings();
         assert!(warnings.len() == 1 && warnings[0].contains("pool a sets no `network`"), "{warnings:?}");
     }
 

@@ -22,7 +22,8 @@ const HEAD: &str = "\
 # Configuration of a Causeway node. `causeway config print` writes this reference; the values shown are the defaults.
 #
 # Precedence: flags (`--set section.key=value`) > environment (CAUSEWAY_SECTION__KEY, for example CAUSEWAY_HTTP__LISTEN)
-# > this file > defaults. Unknown keys are errors. Check a file with `causeway config check FILE`.
+# > this file > `kept-defaults.toml` in the data folder, which an upgrade may leave > defaults.
+# Unknown keys are errors. Check a file with `causeway config check FILE`.
 # All keys are read at startup. A change needs a restart; running tasks survive it.
 ";
 
@@ -58,7 +59,7 @@ class = "GC"                           # GC general, IC intelligent, SC supercom
 identifiers = []                       # identifiers that describe it; filters and prefixes match them. If empty, `identifiers.automatic` derives them
 firmness = "held"                      # held: exclusive use | reserved: set aside by its platform | estimate: shared with others
 cordoned = false                       # true: accepts no new work
-network = "host"                       # what runs can reach. host: the machine's network | none | outbound: other machines, but not this one (needs slirp4netns and nft). Only `local` supports the last two
+network = "host"                       # what runs can reach. host: the machine's network | none | outbound: other machines, but not this one (needs slirp4netns and nft). Only `local` supports the last two. If absent, see `adapters.local.prefer_outbound`
 chip_names = { }                       # the model of each accelerator that is not recognised by its name on the platform, as in { gpu = "H100 SXM" }
 require_chips = false                  # true: servers with accelerators take only tasks that ask for some
 allow_root = false                     # true: a task with an image may have `user: root`, in a user namespace. Only for `local`

@@ -1,6 +1,7 @@
 //! Tests of precedence, error locations and the generated reference file.
 
 mod every_key;
+mod kept_defaults;
 
 use super::*;
 use std::io::Write as _;

@@ -54,6 +54,9 @@ const fn entry(path: &'static str, backup: Backup, mirror: Mirror) -> Entry {
 /// Present from a restore until the node owns its storage engine.
 pub const RESTORED_MARKER: &str = "artifacts/restored";
 
+/// The configuration's defaults from before an upgrade.
+pub const KEPT_DEFAULTS: &str = "kept-defaults.toml";
+
 /// The lasting volumes and homes on the node's own machine.
 pub const VOLUMES_FOLDER: &str = "runs/volumes";
 
@@ -65,6 +68,7 @@ const ENTRIES: &[Entry] = &[
     entry("api.key", Backup::Always, Mirror::Rewritten),
     entry("audit.*", Backup::Always, Mirror::Appended),
     entry("clock.json", Backup::Never, Mirror::Rewritten),
+    entry(KEPT_DEFAULTS, Backup::Always, Mirror::Rewritten),
     entry("keys", Backup::Always, Mirror::Rewritten),
     entry("last-backup.*", Backup::Never, Mirror::Rewritten),
     entry("membership.json", Backup::Always, Mirror::Rewritten),

@@ -33,6 +33,8 @@ const CHANGES_MAX: usize = 1_024;
 pub struct OrdersParts {
     /// This region's name.
     pub region: String,
+    /// The IANA name of its time zone.
+    pub time_zone: String,
     /// The node's records.
     pub records: Records,
     /// Holds the key that encrypts commands and access details.
@@ -72,7 +74,8 @@ pub(crate) struct Draft {
 impl Orders {
     /// Loads the orders and templates.
     pub fn open(parts: OrdersParts) -> Result<Self, OpenError> {
-        let templates = Arc::new(Templates(TEMPLATE_ROWS.rows(&parts.records).collect::<Result<_, _>>()?));
+        let stored = TEMPLATE_ROWS.rows(&parts.records).collect::<Result<_, _>>()?;
+        let templates = Arc::new(Templates { stored, time_zone: parts.time_zone.clone() });
         let state = State { orders: ORDER_ROWS.rows(&parts.records).shared()?, templates };
         Ok(Self {
             parts: Shared::new(parts),

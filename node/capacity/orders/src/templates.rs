@@ -7,9 +7,13 @@ use std::collections::BTreeMap;
 
 const LEAD_TIME_S: u64 = 4 * 3_600;
 
-/// The stored templates, by [`name`].
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Templates(pub(crate) BTreeMap<String, Template>);
+pub(crate) struct Templates {
+    /// The stored templates, by [`name`].
+    pub(crate) stored: BTreeMap<String, Template>,
+    /// The region's zone, which applies unless a template names one.
+    pub(crate) time_zone: String,
+}
 
 /// A template that was reset keeps its row, so that its revision never repeats.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -59,7 +63,7 @@ impl Templates {
     /// Combines the templates of the pool and kind, the pool, the kind, and all orders, in that order of precedence.
     pub(crate) fn effective(&self, pool: &str, kind: Option<OrderKind>) -> OrderTemplate {
         let names = [name(pool, kind), name(pool, None), name(ANY, kind), name(ANY, None)];
-        let layers: Vec<_> = names.iter().filter_map(|name| self.0.get(name)).map(|one| &one.settings).collect();
+        let layers: Vec<_> = names.iter().filter_map(|name| self.stored.get(name)).map(|one| &one.settings).collect();
         macro_rules! first {
             ($field:ident) => {
                 layers.iter().find_map(|layer| layer.$field.as_ref()).cloned()
@@ -79,13 +83,13 @@ impl Templates {
             notify: first!(notify).unwrap_or_default(),
             supervisors: first!(supervisors).unwrap_or_default(),
             working_hours: first!(working_hours).unwrap_or_else(|| "24x7".to_owned()),
-            time_zone: first!(time_zone).unwrap_or_else(|| "UTC".to_owned()),
+            time_zone: first!(time_zone).unwrap_or_else(|| self.time_zone.clone()),
             holidays: first!(holidays).unwrap_or_default(),
         }
     }
 
     pub(crate) fn layer(&self, pool: &str, kind: Option<OrderKind>) -> TemplateLayer {
-        let Template { revision, settings } = self.0.get(&name(pool, kind)).cloned().unwrap_or_default();
+        let Template { revision, settings } = self.stored.get(&name(pool, kind)).cloned().unwrap_or_default();
         let effective = self.effective(pool, kind);
         let kind = kind.map_or(ANY, OrderKind::name).to_owned();
         TemplateLayer { pool: pool.to_owned(), kind, revision, settings, effective }
@@ -109,7 +113,7 @@ mod tests {
         let mut templates = Templates::default();
         let mut set = |pool, kind, json: &str| {
             templates
-                .0
+                .stored
                 .insert(name(pool, kind), Template { revision: 1, settings: serde_json::from_str(json).unwrap() });
         };
         set(ANY, None, r#"{"lead_time_s": 10, "needs_approval": true, "assignee": "ann"}"#);

@@ -33,7 +33,8 @@ impl Node {
     fn restart(&self) -> Orders {
         let vault = Arc::new(Vault::open(&self.folder.path().join("vault"), &self.folder.path().join("key")).unwrap());
         let (region, records) = ("east".to_owned(), self.records.clone());
-        Orders::open(OrdersParts { region, records, vault, stored_pools: Arc::new(Arc::default) }).unwrap()
+        let time_zone = "UTC".to_owned();
+        Orders::open(OrdersParts { region, time_zone, records, vault, stored_pools: Arc::new(Arc::default) }).unwrap()
     }
 }
 

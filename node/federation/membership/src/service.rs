@@ -1,7 +1,7 @@
 //! The member list with connection state, invitations, approvals and votes.
 
 use crate::governance::{approval_error, withdraw_objection};
-use crate::join::{AdmissionRegistry, Approvals, InviteError, PendingJoin};
+use crate::join::{AdmissionRegistry, Approvals, InviteError, PendingJoin, codes_or_issued};
 use crate::location;
 use crate::proposals::{ProposalDriver, ProposalError, ProposalOutcome};
 use async_trait::async_trait;
@@ -349,8 +349,8 @@ impl MemberService {
     /// Creates an invitation.
     pub async fn invite(&self, request: &InviteRequest) -> Result<InvitationView, ApiError> {
         let ttl_s = request.ttl_s.unwrap_or(INVITATION_TTL_S);
-        let made =
-            self.approvals.admission_handler().invite(request.region.as_deref(), &request.enterprises, ttl_s, None);
+        let enterprises = codes_or_issued(&request.enterprises, request.region.as_deref());
+        let made = self.approvals.admission_handler().invite(request.region.as_deref(), &enterprises, ttl_s, None);
         let (token, expires_at) = made.map_err(|error| {
             let InviteError::Invalid { field, .. } = &error;
             ApiError::field(node_api::problem::FieldError::new(*field, error.to_string()))
@@ -360,7 +360,7 @@ impl MemberService {
             None => String::new(),
         };
         let reader = self.registry.reader();
-        let holders = holders_view(reader.codes_without_consent(&request.enterprises, &[self.me].into()), &reader);
+        let holders = holders_view(reader.codes_without_consent(&enterprises, &[self.me].into()), &reader);
         Ok(InvitationView { token, expires_at: at(expires_at).unwrap_or_default(), id, holders })
     }
 

@@ -26,7 +26,7 @@ pub enum ConfigCommand {
         /// Print only the effective values, without documentation.
         #[arg(long)]
         effective: bool,
-        /// Show the source of each value: default, file and line, variable or flag.
+        /// Show the source of each value: default, kept default, file and line, variable or flag.
         #[arg(long, requires = "effective")]
         source: bool,
     },
@@ -48,14 +48,20 @@ impl ConfigArgs {
     fn load(&self) -> Result<Loaded, CliError> {
         Ok(node_config::load(self.file.as_deref(), &self.set)?)
     }
+
+    /// Like `load`, with the defaults that an upgrade has kept in the data folder.
+    fn load_effective(&self) -> Result<Loaded, CliError> {
+        Ok(self.load()?.with_kept_defaults()?)
+    }
 }
 
 /// Runs a subcommand.
 pub fn run(command: ConfigCommand, context: &Context) -> Result<Exit, CliError> {
     match command {
-        ConfigCommand::Check(arguments) => return block_on(check(&arguments.load()?, context)),
+        ConfigCommand::Check(arguments) => return block_on(check(&arguments.load_effective()?, context)),
         ConfigCommand::Print { config, effective, source } => {
-            let loaded = config.load()?;
+            let is_reference = !effective && config.file.is_none();
+            let loaded = if is_reference { config.load()? } else { config.load_effective()? };
             let detail = match (effective, source) {
                 (false, _) => Detail::Documented,
                 (true, false) => Detail::Plain,

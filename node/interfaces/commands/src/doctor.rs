@@ -1,6 +1,5 @@
 //! `doctor`: checks this machine and its node, and suggests a fix for each problem.
 
-mod bookings;
 mod chips;
 mod data_loss;
 mod governance;
@@ -135,7 +134,7 @@ async fn check_all(config: Option<&Path>, context: &Context) -> Findings {
     let mut findings = Findings(Vec::new());
     let config = match config {
         None => None,
-        Some(file) => match node_config::load(Some(file), &[]) {
+        Some(file) => match node_config::load(Some(file), &[]).and_then(|loaded| loaded.with_kept_defaults()) {
             Ok(loaded) => {
                 findings.add("config", Some(true), file.display().to_string(), "");
                 machine::check_codes(&mut findings, &loaded, context).await;
@@ -350,7 +349,6 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
     if let Ok(pools) = crate::prices::own_pools(&client).await {
         prices::report(findings, pools.iter().flat_map(|pool| &pool.price_warnings));
     }
-    bookings::check(findings, &client).await;
 
     let verdict = client.get_as::<ClockView>("/v1/clock", Vec::new()).await.ok();
     let doubt = verdict.filter(|verdict| verdict.state.is_doubted());

@@ -72,7 +72,7 @@ pub enum MemberCommand {
         // Needs its own clap id, because `region` is the global option that selects the node.
         #[arg(id = "newcomer", long = "for", value_name = "REGION")]
         region: Option<String>,
-        /// An enterprise code that the region may register under; may be repeated.
+        /// An enterprise code that the region may register under; may be repeated. Default: one that the node issues.
         #[arg(long = "enterprise", value_name = "CODE")]
         enterprises: Vec<String>,
         /// Lifetime of the token.
@@ -221,9 +221,6 @@ pub async fn run(command: MemberCommand, context: &Context) -> Result<Exit, CliE
             match output.format {
                 crate::Format::Json | crate::Format::Yaml => print(&output.document(&answer.json)?)?,
                 _ => print(&format!("{}\n", answer.token))?,
-            }
-            if request.enterprises.is_empty() {
-                output.say("without --enterprise CODE the region will not be able to register identifiers");
             }
             votes::say_admission(&client, output).await;
             say_holders(context, &answer.holders, "approve the join");

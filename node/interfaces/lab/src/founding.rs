@@ -1,7 +1,7 @@
 //! Forms the lab's federation with the commands that operators use. Regions join in the order of the ring file.
 //!
 //! ```text
-//! first region   causeway init --config FILE ; causeway node
+//! first region   causeway init --config FILE --approvals 1 --voters 3 ; causeway node
 //! other regions  on the first: causeway member invite --for REGION --enterprise CODE
 //!                locally:      causeway member join TOKEN --config FILE
 //!                on the first: causeway member approve REGION
@@ -24,7 +24,10 @@ pub fn found(node: &NodeProcess, enterprise: &str) -> anyhow::Result<bool> {
     if node.is_founded() {
         return Ok(false);
     }
-    node.run(&["init", "--config", &node.config.display().to_string(), "--enterprise", enterprise])?;
+
+    // One person runs all regions, so the first admits the others alone.
+    let config = node.config.display().to_string();
+    node.run(&["init", "--config", &config, "--enterprise", enterprise, "--approvals", "1", "--voters", "3"])?;
     Ok(true)
 }
 

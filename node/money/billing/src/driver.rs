@@ -167,7 +167,7 @@ fn settlement_config(config: &node_config::Config) -> SettlementConfig {
     let section = config.billing.clone();
     let ppm = |percent: f64| (percent * 10_000.0).round() as u32;
     SettlementConfig {
-        calendar: Calendar(section.zone()),
+        calendar: Calendar(config.time_zone()),
         grace_ms: section.grace_days * DAY_MS,
         payment_ms: section.payment_days * DAY_MS,
         tax_ppm: ppm(section.tax_percent),

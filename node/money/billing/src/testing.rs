@@ -41,7 +41,10 @@ pub fn spawn(
         allocations: None,
     };
 
-    let (accounts, driver) = start_driver(parts, &Config::default(), &Metrics::new(), stop.clone());
+    let mut config = Config::default();
+    config.billing.time_zone = "UTC".to_owned();
+
+    let (accounts, driver) = start_driver(parts, &config, &Metrics::new(), stop.clone());
     background::spawn("billing", driver);
     accounts
 }

@@ -124,6 +124,13 @@ fn render(answers: &Answers) -> Result<String, CliError> {
     };
     let cpu_name = json!(machine.cpu_name);
     let cpi::resource::Quantity { cpu_milli, memory_bytes, storage_bytes, .. } = answers.offered();
+
+    // The file shows the switches that a site may have to turn off.
+    let defaults = Config::default();
+    let automatic = defaults.identifiers.automatic;
+    let require_isolation = defaults.adapters.local.require_isolation;
+    let require_devices = defaults.adapters.local.devices.required;
+
     Ok(format!(
         r#"{HEADER}
 
@@ -147,30 +154,19 @@ listen = {tickets}
 listen = {listen}
 announce = {announce}
 
-# The node derives the pools' identifiers and keeps them registered.
+# The node derives the pools' identifiers and keeps them registered. This and the next two values are the defaults.
 [identifiers]
-automatic = true
+automatic = {automatic}
 
 # Decline other regions' tasks if this machine cannot isolate them or enforce their limits.
 [adapters.local]
-require_isolation = true
-# Filter the system calls of runs as a container engine does, here and on workers.
-filter_syscalls = true
+require_isolation = {require_isolation}
 # Keep runs with network = "outbound" from the site's private addresses, except its mirrors, proxy and store.
 # close_private_addresses = true
 
 # Offer declared chips only if runs can open their devices.
 [adapters.local.devices]
-required = true
-
-# Other regions can book half of each pool's servers, if those have a price. Of the time that they cancel, they pay for
-# the next day in full and for a tenth of the rest. `causeway booking terms POOL` gives a pool terms of its own.
-[bookings]
-share_percent = 50
-allow_unpriced = false
-notice_s = 86400
-late_fee_percent = 100
-fee_percent = 10
+required = {require_devices}
 
 # This machine. Prices are in millionths of the currency per hour; without them, the pool is free.
 [[pools]]

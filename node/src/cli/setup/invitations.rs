@@ -1,9 +1,9 @@
-//! Writes invitation tokens for other regions, and issues enterprise codes to regions that have none.
+//! Writes invitation tokens for other regions.
 
 use super::conflict;
 use anyhow::Context as _;
 use cpi::identifier::check_enterprise;
-use cpi::ids::{ContentDigest, RegionName};
+use cpi::ids::RegionName;
 use node_api::members::{InvitationView, InviteRequest, IssuedInvitation, MemberView};
 use node_cli::{CliError, Client, Output};
 use node_membership::join::{Membership, Token};
@@ -13,7 +13,8 @@ use std::io::Write as _;
 #[derive(Debug, Clone)]
 pub(super) struct Invitee {
     region: RegionName,
-    enterprise: String,
+    /// Without it, the node issues a code.
+    enterprise: Option<String>,
 }
 
 impl std::str::FromStr for Invitee {
@@ -22,16 +23,11 @@ impl std::str::FromStr for Invitee {
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, code) = text.split_once('=').map_or((text, None), |(name, code)| (name, Some(code)));
         let region = name.parse::<RegionName>().map_err(|error| error.to_string())?;
-        let enterprise = code.map_or_else(|| issued_code(&region), str::to_owned);
-        check_enterprise(&enterprise).map_err(|error| error.to_string())?;
-        Ok(Self { region, enterprise })
+        if let Some(code) = code {
+            check_enterprise(code).map_err(|error| error.to_string())?;
+        }
+        Ok(Self { region, enterprise: code.map(str::to_owned) })
     }
-}
-
-/// A federation-issued (`P`) enterprise code. It is a hash of the region's name, which is unique in the federation.
-pub(super) fn issued_code(region: &RegionName) -> String {
-    let digest = ContentDigest::of(region.as_str().as_bytes());
-    format!("P{}", data_encoding::BASE32_NOPAD.encode(&digest.0[..5]))
 }
 
 /// Writes `NAME.token` for each region that is not a member yet. A token that is still valid is kept.
@@ -58,7 +54,7 @@ pub(super) async fn write(
             let old = old.filter(|old| {
                 old.federation.id == membership.federation.id
                     && old.region.as_ref() == Some(region)
-                    && old.enterprises.contains(enterprise)
+                    && enterprise.as_ref().is_none_or(|code| old.enterprises.contains(code))
             });
             let Some(old) = old else {
                 return Err(conflict(format!("{path} exists and is not a valid invitation for {region}; remove it")));
@@ -75,8 +71,11 @@ pub(super) async fn write(
             }
             output.say(format!("replacing {path}, which has expired or was revoked"));
         }
-        let request =
-            InviteRequest { region: Some(region.to_string()), enterprises: vec![enterprise.clone()], ttl_s: None };
+        let request = InviteRequest {
+            region: Some(region.to_string()),
+            enterprises: Vec::from_iter(enterprise.clone()),
+            ttl_s: None,
+        };
         let invitation = client.post_as::<InvitationView>("/v1/members/invitations", &request).await?;
         let write = || -> std::io::Result<()> {
             // A temporary file is readable only by its owner.

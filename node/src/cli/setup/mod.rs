@@ -204,13 +204,9 @@ fn admit(
     let mut input = "";
     match admission {
         Admission::Found => {
-            command.args(["init", "--approvals=majority", "--admission-cap=3", "--notice-period=14d", "--voters=5"]);
+            command.arg("init");
             command.args(arguments.federation.iter().map(|name| format!("--name={name}")));
-            // Without the flag, `init` takes the codes that the configuration names.
-            let has_codes = !config.identifiers.enterprise.is_empty()
-                || config.pools.iter().any(|pool| !pool.identifiers.is_empty());
-            let issued = (!has_codes).then(|| invitations::issued_code(&config.region.name));
-            command.args(arguments.enterprise.clone().or(issued).map(|code| format!("--enterprise={code}")));
+            command.args(arguments.enterprise.iter().map(|code| format!("--enterprise={code}")));
         }
         Admission::Join { token, .. } => {
             command.args(["member", "join", "-", "--wait", &format!("{}ms", arguments.wait.as_millis())]);

@@ -52,6 +52,7 @@ const t = texts({
     'Pools charge their own price. A tariff adds dates, night rates, discounts and volume rebates.',
     '资源池按自身价格计费。通过资费可设置有效期、分时价格、折扣和用量返利。',
   ],
+  dates: ['Optional: its days. Without them it applies from today on', '可选：有效期。不填则自今日起生效'],
   nightRate: ['Optional: another price for a time of day', '可选：分时价格'],
   discount: ["Optional: discounts by the buyer's region", '可选：按购买方区域给予折扣'],
   rebate: ["Optional: a rebate on a month's amount above a threshold", '可选：月度金额超出阈值部分的返利'],
@@ -72,7 +73,8 @@ function template(pool?: Schema['PoolView']): string {
   return `name = "${name}-${dayjs().year()}"
 pool = "${name}"
 currency = "${pool && pool.currency !== 'XXX' ? pool.currency : 'CNY'}"
-first_day = ${dayjs().format('YYYY-MM-DD')}
+# ${t.dates}
+# first_day = ${dayjs().year()}-01-01
 # last_day = ${dayjs().year()}-12-31
 
 [price]

@@ -32,7 +32,8 @@ impl Drop for Dialler {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_remote_plugin_dials_in_survives_a_node_kill_and_is_revoked() {
     let door = Port::take().expect("a port");
-    let mut ring = start(remote_entry("own", door.number, "{ runs_dir = \"{dir}/runs\" }")).await;
+    let mut ring =
+        start(remote_entry("own", door.number, "{ runs_dir = \"{dir}/runs\", devices.required = false }")).await;
     assert!(!is_up(&ring, "own").await);
     let pass = ring.folder().join("pass").display().to_string();
     let invited = run(&ring, &["adapter", "invite", "own", "--out", &pass], 0);

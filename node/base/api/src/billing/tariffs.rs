@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TariffFile {
-    /// The text of its TOML file, up to 32 KiB.
+    /// The text of its TOML file, up to 32 KiB. Without `first_day` it applies at once, and the node adds that line.
     pub text: String,
 }
 

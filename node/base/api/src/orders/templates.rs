@@ -33,7 +33,7 @@ pub struct TemplateSettings {
     pub supervisors: Option<Vec<String>>,
     /// Such as `Mon-Fri 09:00-12:00 13:00-18:00; Sat 09:00-12:00`, or `24x7`.
     pub working_hours: Option<String>,
-    /// An IANA name, or an offset such as `+08:00`.
+    /// An IANA name, or an offset such as `+08:00`. Default: the region's zone.
     pub time_zone: Option<String>,
     /// Days off, such as `2027-01-01` or `2027-02-06..2027-02-12`. `+2027-02-20` is an extra working day.
     pub holidays: Option<Vec<String>>,

@@ -64,7 +64,7 @@ impl Orders {
     /// The templates that set something, sorted by pool and kind.
     pub(crate) fn template_layers(&self) -> Vec<TemplateLayer> {
         let templates = self.templates();
-        let used = templates.0.iter().filter(|(_, template)| template.settings != TemplateSettings::default());
+        let used = templates.stored.iter().filter(|(_, template)| template.settings != TemplateSettings::default());
         let scopes = used.filter_map(|(name, _)| name.split_once('/'));
         scopes.filter_map(|(pool, kind)| Some(templates.layer(pool, scope(pool, kind).ok()?))).collect()
     }
@@ -94,8 +94,8 @@ impl Orders {
         let (mut templates, template) =
             (Templates::clone(&self.templates()), Template { revision: old.revision + 1, settings });
         TEMPLATE_ROWS.put(&mut draft.batch, &name, &template);
-        templates.0.insert(name, template);
-        require(templates.0.len() <= TEMPLATES_MAX, "pool", "at most 10000 templates in a region")?;
+        templates.stored.insert(name, template);
+        require(templates.stored.len() <= TEMPLATES_MAX, "pool", "at most 10000 templates in a region")?;
         let layer = templates.layer(pool, kind);
         draft.templates = Some(templates);
         self.commit(draft).await?;

@@ -13,6 +13,7 @@
 
 mod admission;
 mod approvals;
+mod enterprise;
 mod error;
 mod founding;
 pub(crate) mod initial_policy;
@@ -27,6 +28,7 @@ mod tests;
 pub use admission::{AdmissionHandler, AdmissionRegistry, PendingJoin};
 pub use approvals::Approvals;
 pub(crate) use approvals::JoinVotes;
+pub use enterprise::codes_or_issued;
 pub use error::{ApproveError, InitError, InvitationError, InviteError, JoinError, MembershipError};
 pub use founding::{Founding, found};
 pub use initial_policy::{InitialPolicyError, apply_initial_policy, found_with_approvals};

@@ -138,7 +138,7 @@ pub(super) async fn run(arguments: TermsArgs, client: &Client, output: &Output) 
 }
 
 /// Names the pools that another region could block for free, if there are any.
-pub(crate) fn blocking_warning<'a>(views: impl IntoIterator<Item = &'a BookingTermsView>) -> Option<String> {
+fn blocking_warning<'a>(views: impl IntoIterator<Item = &'a BookingTermsView>) -> Option<String> {
     let open = views.into_iter().filter(|view| view.can_be_blocked_for_free);
     let pools: Vec<&str> = open.map(|view| view.pool.as_str()).collect();
     (!pools.is_empty()).then(|| format!("other regions can book servers and pay nothing, in: {}", pools.join(", ")))

@@ -86,9 +86,9 @@ pub struct Example {
     /// Also show the rebate for a month in which a partner buys this amount.
     #[arg(long, value_name = "AMOUNT", value_parser = parse_micro, allow_negative_numbers = true)]
     monthly_amount: Option<u64>,
-    /// The node's `billing.time_zone`, for files that name none.
-    #[arg(long, value_name = "ZONE", default_value = "UTC", value_parser = |name: &str| TimeZone::get(name))]
-    time_zone: TimeZone,
+    /// The region's time zone, for files that name none. Default: this machine's.
+    #[arg(long, value_name = "ZONE", value_parser = |name: &str| TimeZone::get(name))]
+    time_zone: Option<TimeZone>,
 }
 
 /// The `tariff` subcommands.
@@ -123,9 +123,12 @@ pub enum TariffCommand {
     Test(Box<Example>),
 }
 
+/// Checks a file, and returns its text unchanged. Only the node decides a missing first day; here it is no limit.
 fn read(file: &str, zone: &TimeZone) -> Result<(Tariff, String), CliError> {
     let text = read_text(file, FILE_BYTES_MAX as u64)?;
-    Ok((Tariff::parse(&text, zone).map_err(|error| CliError::usage(format!("{file}: {error}")))?, text))
+    let completed = Tariff::complete(&text, zone, Timestamp(0));
+    let (tariff, _) = completed.map_err(|error| CliError::usage(format!("{file}: {error}")))?;
+    Ok((tariff, text))
 }
 
 /// A tariff's row, followed by one for each server class that it names.
@@ -190,10 +193,14 @@ pub async fn run(command: TariffCommand, context: &Context) -> Result<Exit, CliE
 }
 
 impl Example {
+    fn zone(&self) -> TimeZone {
+        self.time_zone.clone().unwrap_or_else(TimeZone::system)
+    }
+
     fn schedule(&self) -> Result<Schedule, CliError> {
         let mut tariffs = Tariffs::default();
         for file in &self.files {
-            let (tariff, _) = read(file, &self.time_zone)?;
+            let (tariff, _) = read(file, &self.zone())?;
             if tariffs.get(&tariff.name).is_some() {
                 return Err(CliError::usage(format!("{file}: another file also names the tariff {}", tariff.name)));
             }
@@ -215,8 +222,10 @@ impl Example {
 
     fn price(&self, output: &Output) -> Result<(), CliError> {
         let schedule = self.schedule()?;
-        if self.time_zone == TimeZone::UTC && schedule.tariffs().iter().any(|tariff| tariff.zone == TimeZone::UTC) {
-            output.say("note: times are in UTC; if the node has another `billing.time_zone`, pass it as --time-zone");
+        let zone = self.zone();
+        if self.time_zone.is_none() && schedule.tariffs().iter().any(|tariff| tariff.zone == zone) {
+            let name = zone.iana_name().unwrap_or("this machine's zone");
+            output.say(format!("note: times are in {name}; if the region is in another zone, pass it as --time-zone"));
         }
         if let Some(partner) = &self.partner
             && !schedule.tariffs().iter().any(|tariff| tariff.discounts.contains_key(partner.as_str()))

@@ -151,6 +151,7 @@ fn find_config(given: Option<PathBuf>, context: &Context) -> Result<(PathBuf, Lo
     let file = given.or_else(|| crate::installed::config_file().filter(|file| file.exists())).ok_or(UNKNOWN)?;
     // The loader's errors quote the file, whose secrets cannot be located while it does not parse.
     let loaded = node_config::load(Some(&file), &[])
+        .and_then(|loaded| loaded.with_kept_defaults())
         .map_err(|_| format!("{} cannot be loaded; `causeway config check` shows why", file.display()))?;
     let is_its_folder = |folder: &PathBuf| folder.canonicalize().ok() == loaded.config.data.dir.canonicalize().ok();
     let is_selected = match context.target() {

@@ -53,7 +53,7 @@ fn side_of(side: Side) -> ReceiptSide {
 impl Settlements {
     /// The service for the records of `accounts`.
     pub fn new(accounts: Accounts, config: &Config, mesh: MeshHandle) -> Self {
-        let calendar = Calendar(config.billing.zone());
+        let calendar = Calendar(config.time_zone());
         Self { accounts, calendar, takes_part_in_netting: config.billing.netting, mesh }
     }
 

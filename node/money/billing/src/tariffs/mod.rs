@@ -123,7 +123,7 @@ impl TariffService {
         inbox: &Arc<Inbox>,
     ) -> Self {
         let (negotiation, members, inbox) = (negotiation.clone(), members.clone(), Arc::clone(inbox));
-        Self { stored: Arc::new(Mutex::new(stored)), zone: config.billing.zone(), negotiation, members, inbox }
+        Self { stored: Arc::new(Mutex::new(stored)), zone: config.time_zone(), negotiation, members, inbox }
     }
 
     /// Each pool's declared currency; empty if it has no price.
@@ -211,7 +211,11 @@ impl TariffService {
 
     /// Stores a tariff. New offers use it when this returns.
     async fn set(&self, name: &str, text: String) -> Result<(), ApiError> {
-        let tariff = Tariff::parse(&text, &self.zone).map_err(refused)?;
+        // A file without a first day applies at once. If it replaces a tariff, the earlier days keep their rebates.
+        let replaced_start = self.stored.lock().await.tariffs.get(name).map(|old| old.span.start);
+        let start = replaced_start.map_or_else(now, |start| start.min(now()));
+
+        let (tariff, text) = Tariff::complete(&text, &self.zone, start).map_err(refused)?;
         if tariff.name != name {
             return Err(ApiError::parameter("tariff", format!("the file names the tariff {}", tariff.name)));
         }

@@ -26,7 +26,10 @@ const t = texts({
     '邀请仅可使用一次，并视为本区域同意其加入的一票。',
   ],
   regionHint: ['If empty, any region can use the invitation.', '留空则任何区域均可使用该邀请。'],
-  codesHint: ['The codes under which it may register identifiers.', '该区域可使用这些代码注册算力标识。'],
+  codesHint: [
+    'The codes under which it may register identifiers. If empty, one is issued.',
+    '该区域可使用这些代码注册算力标识。留空则自动签发一个。',
+  ],
   lifetime: ['Valid for', '有效期'],
   once: [
     'Copy the token now, and keep it secret. It is not shown again.',
