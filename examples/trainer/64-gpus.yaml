@@ -19,7 +19,7 @@ resources: { gpus: "H800:8" }     # for each server
 max_runtime: 14d
 # The time to finish a step and save, when a server is drained or the time limit is reached.
 grace_period: 10m
-# Restart from the checkpoint if nothing is logged or saved for this long, as when a collective hangs.
+# Restart from the checkpoint if nothing is logged or saved for this long, as when a collective hangs. The default is an hour or more.
 stall_timeout: 30m
 # The most that all runs may cost, in fen: 500,000 yuan.
 budget: { amount_minor: 50000000, currency: CNY }

@@ -188,8 +188,8 @@ fn of_outcome(subject: Subject, at: Timestamp, run: RunId, reason: Option<&Reaso
 /// How a failure that the provider reported counts against it, if at all.
 fn failure_kind(reason: &Reason, cause: Cause) -> Option<Kind> {
     match (cause, reason.code) {
-        // A preemption keeps the terms of spot capacity. The buyer can cause a stall, a freeze or a ban.
-        (Cause::Preemption | Cause::Stalled | Cause::Freeze | Cause::Ban, _) => None,
+        // A preemption and a pool's time limit keep the agreed terms. The buyer can cause a stall, a freeze or a ban.
+        (Cause::Preemption | Cause::PoolTimeLimit | Cause::Stalled | Cause::Freeze | Cause::Ban, _) => None,
         (_, code) if code.fault() != Fault::Provider => None,
         // The provider took the capacity back, and left a running program time to save.
         (Cause::PlatformEviction, _)

@@ -7,6 +7,7 @@ use adapter_protocol::plugin::Backend;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
 use cpi::resource::PoolSpec;
+use cpi::task::job::JobFeatures;
 use serde::Deserialize;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,6 +43,8 @@ struct Config {
     platform_file: Option<PathBuf>,
     /// Replaces the chips of the declared classes, which count as the platform's names.
     chip_names: ChipNames,
+    /// Whether it takes tasks with a `checkpoint`.
+    checkpoints: bool,
     /// Makes every call fail.
     down: bool,
     /// Name of a credential that is required to open the backend.
@@ -73,6 +76,7 @@ impl Backend for FakeBackend {
                 "inventory_file": { "type": "string", "description": "JSON file with the server classes to report, by pool." },
                 "platform_file": { "type": "string", "description": "JSON file with `down`, `limits`, `waiting` and `script`." },
                 "chip_names": { "type": "object", "description": "By pool, the model that each declared chip means." },
+                "checkpoints": { "type": "boolean", "default": false, "description": "Takes tasks with a checkpoint." },
                 "down": { "type": "boolean", "default": false, "description": "Makes every call fail." },
                 "credential": { "type": "string", "description": "Name of a credential required to open the backend." }
             }
@@ -106,6 +110,9 @@ impl Backend for FakeBackend {
             .on_platform(config.platform_file);
         adapter.script_all(config.script);
         adapter.set_down(config.down);
+        if config.checkpoints {
+            adapter.set_job_features(JobFeatures::CHECKPOINTS);
+        }
         Ok(Arc::new(adapter))
     }
 }

@@ -256,6 +256,15 @@ async fn simulate_run(table: Arc<Runs>, request: RunRequest, script: FakeScript,
     table.set(key, RunState::Running);
     let mut left = Duration::from_millis(script.run_ms);
     let mut frozen = false;
+    if let Some(ms) = script.save_after_ms {
+        let table = Arc::clone(&table);
+        tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_millis(ms)).await;
+            // The run may be gone by now.
+            let _ = table.save_checkpoint(key, &key.fence.to_string());
+        });
+    }
+
     let reason = loop {
         let Some((lease_until, cancelled)) = lock(&table.runs)
             .get(&key)

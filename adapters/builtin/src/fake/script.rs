@@ -25,6 +25,8 @@ pub struct FakeScript {
     pub stderr: String,
     /// Contents of the output files, by path.
     pub files: BTreeMap<String, String>,
+    /// When it saves its only checkpoint, in ms after its start. That needs a folder for files.
+    pub save_after_ms: Option<u64>,
     /// Makes `submit` fail with this code, without creating the run.
     pub refuse: Option<ReasonCode>,
     /// How the platform misbehaves.

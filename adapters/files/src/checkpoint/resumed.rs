@@ -3,10 +3,12 @@
 
 use super::Checkpoints;
 use super::selection::restore_outside_link;
-use super::tree::{Entry, Listing, Writers};
+use super::tree::{Entry, Listing, Writers, is_log_name};
 use super::unfinished::{Outlines, outlines};
 use crate::archive::tree::Folder;
+use crate::folder::SAVED_OUTPUTS;
 use crate::ranks::VARIANTS;
+use crate::store::FolderManifest;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::io;
@@ -29,13 +31,24 @@ pub(super) struct Restored {
     pub own_steps: Outlines,
 }
 
-fn is_setup(entry: &Entry) -> bool {
-    let name = entry.path.file_name().unwrap_or_default().to_string_lossy();
+fn is_setup(path: &Path, size_bytes: u64) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
     let padded = format!("_{}_", name.replace(|c: char| !c.is_ascii_alphabetic(), "_"));
 
     let has_word = SETUP_WORDS.split(' ').any(|word| padded.contains(&format!("_{word}_")));
-    let is_in_folder = entry.path.iter().any(|part| SETUP_FOLDERS.iter().any(|folder| part == *folder));
-    (has_word || is_in_folder) && entry.size <= SETUP_BYTES_MAX
+    let is_in_folder = path.iter().any(|part| SETUP_FOLDERS.iter().any(|folder| part == *folder));
+    (has_word || is_in_folder) && size_bytes <= SETUP_BYTES_MAX
+}
+
+/// Whether a checkpoint has a file that a program could continue from, and not only logs, settings and outputs.
+pub fn has_work(manifest: &FolderManifest) -> bool {
+    manifest.entries().any(|entry| {
+        let size_bytes = entry.content.size_bytes();
+        let is_log = is_log_name(&entry.path.file_name().unwrap_or_default().to_string_lossy());
+        let is_output = entry.path.starts_with(SAVED_OUTPUTS);
+
+        size_bytes > 0 && !is_log && !is_output && !is_setup(&entry.path, size_bytes)
+    })
 }
 
 impl Restored {
@@ -47,7 +60,7 @@ impl Restored {
         }
 
         let is_new = |entry: &&Entry| entry.changed > self.changed && !entry.is_folder() && listing.is_progress(entry);
-        listing.entries.iter().filter(is_new).any(|entry| !is_setup(entry))
+        listing.entries.iter().filter(is_new).any(|entry| !is_setup(&entry.path, entry.size))
     }
 }
 
@@ -93,5 +106,28 @@ impl Checkpoints {
         for link in listing.entries.iter().filter(|entry| entry.kind.is_symlink()) {
             let _ = restore(&link.path);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chunks::Chunk;
+    use crate::store::{self, Content};
+    use cpi::ids::ContentDigest;
+
+    #[test]
+    fn logs_and_settings_alone_are_no_work() {
+        let manifest_of = |paths: &[&str]| {
+            let mut manifest = FolderManifest::default();
+            for path in paths {
+                let content = Content::File(vec![Chunk { digest: ContentDigest::of(b"x"), size_bytes: 1 }]);
+                manifest.push(&store::Entry::new(PathBuf::from(path), 0o644, 0, content)).unwrap();
+            }
+            manifest
+        };
+
+        assert!(!has_work(&manifest_of(&["config.json", "train.log"])));
+        assert!(has_work(&manifest_of(&["config.json", "step"])));
     }
 }

@@ -62,6 +62,9 @@ pub struct RunProfile {
     /// The job that the task continues. A provider cannot check it, and uses it only to name variables and an empty folder.
     #[serde(skip_serializing_if = "is_default")]
     pub job: Option<JobId>,
+    /// The timeout for stalls that was learned from the task's earlier runs, in ms. 0 if there is none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stall_timeout_ms: u64,
 }
 
 impl From<&Admission> for RunProfile {
@@ -71,6 +74,7 @@ impl From<&Admission> for RunProfile {
             needs: admission.needs.clone(),
             guest: admission.guest,
             job: admission.job,
+            stall_timeout_ms: 0,
         }
     }
 }

@@ -33,7 +33,7 @@ pub enum Cause {
     BookingEnd,
     /// The run had spot capacity, which a guaranteed task needed.
     Preemption,
-    /// The run neither logged nor saved for its `stall_timeout`.
+    /// The run neither logged nor saved for its `stall_timeout`, or for the timeout that was learned from it.
     Stalled,
     /// The platform's time limit came before the run's own.
     PoolTimeLimit,
@@ -43,6 +43,8 @@ pub enum Cause {
     PlatformEviction,
     /// The provider's operator evicted the run because its guest is banned.
     Ban,
+    /// The provider stopped the run because its grant was spent and no renewal came.
+    Unfunded,
 }
 
 impl Cause {

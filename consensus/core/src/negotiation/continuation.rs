@@ -85,7 +85,10 @@ pub struct RunHistory {
     /// Interruptions in a row, with no healthy run between them.
     #[serde(skip_serializing_if = "is_default")]
     pub setbacks: u32,
-    /// Runs in a row that stalled or reached a pool's time limit, and saved no new checkpoint.
+    /// The silence after which its run is restarted if it sets no `stall_timeout`, in ms. 0 until one is learned.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stall_timeout_ms: u64,
+    /// Runs in a row that reached their `stall_timeout` or a pool's time limit, and saved no new checkpoint.
     #[serde(skip_serializing_if = "is_default")]
     pub unsaved_runs: u32,
     /// Runs that used neither an attempt nor an interruption.

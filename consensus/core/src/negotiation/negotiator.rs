@@ -313,7 +313,8 @@ impl Negotiator {
         let me = self.me();
         match input {
             super::HostInput::Silent(run, warning) if self.provider.holder_of(&run) == Some(me) => {
-                self.origin.warn_of_stall(now, me, run, warning, &mut self.out);
+                let timeout_ms = self.provider.learned_timeout_ms(&run);
+                self.origin.warn_of_stall(now, me, run, warning, timeout_ms, &mut self.out);
             }
             input => self.provider.handle_host(now, input, &mut self.out),
         }

@@ -114,6 +114,7 @@ fn the_cause_of_an_end_refines_its_code() {
         (ReasonCode::RunLost, Cause::Freeze, None),
         (ReasonCode::RunLost, Cause::Stalled, None),
         (ReasonCode::TimeLimit, Cause::PoolTimeLimit, None),
+        (ReasonCode::RunLost, Cause::PoolTimeLimit, None),
     ] {
         assert_eq!(counted(code, cause, FENCE), expected, "{code} {cause:?}");
     }

@@ -25,7 +25,7 @@ impl Check<'_> {
         self.unless(job.grace_period.is_none_or(|time| time.ms <= GRACE_PERIOD_MS_MAX), "grace_period", "at most 1h");
         if let Some(timeout) = job.stall_timeout {
             let is_valid = (1000..=super::DURATION_MS_MAX).contains(&timeout.ms);
-            self.unless(is_valid, "stall_timeout", "1s to 90d; leave it out to never restart a silent run");
+            self.unless(is_valid, "stall_timeout", "1s to 90d");
         }
         self.unless(matches!(job.copies, None | Some(1 | 2)), "copies", "2, or 1 for no automatic second copy");
         self.secrets(task, job);

@@ -6,7 +6,7 @@ use crate::shared::FolderSource;
 use adapter_contract::contract::{Adapter, RunKey};
 use consensus_base::shared::Shared;
 use consensus_core::admission::RunKind;
-use consensus_core::negotiation::HostInput;
+use consensus_core::negotiation::{HostInput, RunProgress};
 use consensus_gang::Verdict;
 use cpi::resource::PoolSpec;
 use cpi::task::job::{JobFeatures, TaskDocument};
@@ -16,6 +16,9 @@ use tokio::sync::{mpsc, watch};
 
 /// Returns the kind that is stored with a run's lease, if one is.
 type KindLookup = Arc<dyn Fn(RunKey) -> Option<RunKind> + Send + Sync>;
+
+/// Returns the progress that is stored with a run's lease, if it has one.
+type ProgressLookup = Arc<dyn Fn(RunKey) -> Option<RunProgress> + Send + Sync>;
 
 /// Table of backends and pools. Clones share the table.
 #[derive(Clone)]
@@ -34,6 +37,7 @@ struct Inner {
     room_check: Option<RoomCheck>,
     image_pins: Option<Arc<dyn ImagePins>>,
     kind_lookup: Option<KindLookup>,
+    progress_lookup: Option<ProgressLookup>,
     node_features: JobFeatures,
     /// By pool.
     default_images: BTreeMap<String, String>,
@@ -108,6 +112,16 @@ impl Backends {
     pub(crate) fn kind_of(&self, run: RunKey, spec: &TaskDocument) -> RunKind {
         let lookup = self.read(|inner| inner.kind_lookup.clone());
         lookup.and_then(|lookup| lookup(run)).unwrap_or_else(|| RunKind::implied_by(spec))
+    }
+
+    /// Makes the executor read the stored progress of each run with `lookup`.
+    pub fn read_progress_with(&self, lookup: impl Fn(RunKey) -> Option<RunProgress> + Send + Sync + 'static) {
+        self.write(|inner| inner.progress_lookup = Some(Arc::new(lookup)));
+    }
+
+    pub(crate) fn progress_of(&self, run: RunKey) -> RunProgress {
+        let lookup = self.read(|inner| inner.progress_lookup.clone());
+        lookup.and_then(|lookup| lookup(run)).unwrap_or_default()
     }
 
     /// Shows the end of each run to `reviewer` before it is reported.

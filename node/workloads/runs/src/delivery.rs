@@ -4,6 +4,7 @@
 use adapter_contract::chunks::Transfer;
 use adapter_contract::contract::{Adapter, AdapterError, OutputFound, RunKey};
 use adapter_contract::job::CheckpointFound;
+use adapter_files::checkpoint::has_work;
 use adapter_files::delivery::{Descriptor, Kind, adapter_error};
 use adapter_files::store::Naming;
 use cpi::ids::ContentDigest;
@@ -25,6 +26,8 @@ pub struct StoredCheckpoint {
     pub age: Duration,
     /// How often the run has saved files other than logs, if the backend reports that.
     pub saves: Option<u64>,
+    /// Whether it has more than logs and settings. An archive is assumed to.
+    pub has_work: bool,
 }
 
 /// Stores a checkpoint that `adapter` has reported.
@@ -39,10 +42,11 @@ pub async fn store_checkpoint(
     let Some(descriptor) = read_descriptor(adapter, &found.source).await? else {
         let stored = blocking(move || here.put_file(&found.source, found.digest).map_err(io::Error::other)).await?;
         let Stored { digest, size_bytes } = stored;
-        return Ok(StoredCheckpoint { digest, size_bytes, age: began.elapsed(), saves: None });
+        return Ok(StoredCheckpoint { digest, size_bytes, age: began.elapsed(), saves: None, has_work: true });
     };
 
     let header = descriptor.header.clone();
+    let has_work = header.saves > 0 && has_work(&descriptor.manifest);
     let bytes_max = store.object_bytes_max();
     if header.size_bytes > bytes_max {
         let why = format!("it has {} bytes, and `artifacts.object_bytes_max` is {bytes_max}", header.size_bytes);
@@ -61,7 +65,13 @@ pub async fn store_checkpoint(
         Ok(here.age_of_parts(key, &header.parts))
     })
     .await?;
-    Ok(StoredCheckpoint { digest, size_bytes, age: age.unwrap_or(began.elapsed()), saves: Some(header.saves) })
+    Ok(StoredCheckpoint {
+        digest,
+        size_bytes,
+        age: age.unwrap_or(began.elapsed()),
+        saves: Some(header.saves),
+        has_work,
+    })
 }
 
 /// Stores an output if it is a descriptor. It is not pinned yet.

@@ -21,7 +21,7 @@ pub struct RunEnding {
     pub failure: Option<Reason>,
     /// The cause of that failure, as far as it is known without the machines' checks.
     pub suspected: Option<Verdict>,
-    /// It was stopped at its `stall_timeout`.
+    /// It was stopped because it had stalled.
     pub has_stalled: bool,
     /// Where the reviewer puts the faults that it finds.
     pub host_faults: Arc<Mutex<Vec<Verdict>>>,

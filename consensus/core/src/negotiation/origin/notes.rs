@@ -29,16 +29,23 @@ impl TaskEvent {
 }
 
 impl Origin {
-    /// Shows or withdraws the warning that the bound run has stalled. A repeated one is shown once.
+    /// Shows or withdraws the warning that the bound run has stalled. A repeated one is shown once. Keeps the timeout
+    /// that was learned from the run for the task's later ones.
     pub(crate) fn warn_of_stall(
         &mut self,
         now: Now,
         from: MemberId,
         run: Attempt,
         warning: Option<String>,
+        timeout_ms: u64,
         out: &mut Outbox,
     ) {
         let Some(task) = self.tasks.get_mut(&run.task).filter(|task| task.is_bound_to(from, &run)) else { return };
+        if timeout_ms > task.custody.facts.history.stall_timeout_ms {
+            task.change_history(|history| history.stall_timeout_ms = timeout_ms);
+            out.persist(task.take_records());
+        }
+
         let is_shown = task.custody.facts.stall_warning(run.fence).is_some();
         if is_shown == warning.is_some() {
             return;

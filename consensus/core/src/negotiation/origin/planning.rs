@@ -62,7 +62,7 @@ impl Origin {
     ) {
         // A plan has no task yet, and so no record.
         let needs = TaskNeeds::implied_by(read_document(&request.document).ok().as_ref(), &request.need);
-        let profile = RunProfile { kind: RunKind::Batch, needs, guest, job: None };
+        let profile = RunProfile { kind: RunKind::Batch, needs, guest, ..RunProfile::default() };
         let needs = &profile.needs;
 
         crate::negotiation::volumes::pin(&mut request.scores, needs);

@@ -8,15 +8,15 @@ use crate::negotiation::continuation::{
 use crate::negotiation::document::edit_document;
 use crate::negotiation::outage::{interruptions_max, is_interruption};
 use crate::negotiation::outcome::RunOutcome;
+use crate::negotiation::progress::{LEARNED_TIMEOUT_MS_MIN, REMAINDER_MS_MIN};
 use cpi::ids::Fence;
 use cpi::reason::{Fault, Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
 use cpi::units::DurationText;
 
-/// A task ends after this many runs in a row that stall or reach a pool's time limit without a new checkpoint.
+/// A task ends after this many runs in a row that reach their `stall_timeout` or a pool's time limit without a new
+/// checkpoint.
 const UNSAVED_RUNS_MAX: u32 = 3;
-/// A smaller remainder of `max_runtime` is not worth another run, in ms.
-const REMAINDER_MS_MIN: u64 = 5_000;
 
 /// The grounds for another run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub(super) enum Restart {
     Preempted,
     /// Its pool's time limit came before its `max_runtime`.
     Continued,
+    /// It was silent for the learned timeout. That is a guess, so it counts against nothing.
+    Hung,
     /// A fault, shortage or outage that can pass.
     Setback,
     /// Any other end that uses no attempt.
@@ -60,9 +62,16 @@ impl Task {
         is_first
     }
 
+    /// The reason of a run's end, with a pool's time limit under its own code. Its provider reports that as `RunLost` if
+    /// the unsaved time is free, although nothing has failed.
+    pub(super) fn underlying_reason(&self, reason: &Reason) -> Reason {
+        let is_waived = self.cause == Cause::PoolTimeLimit && reason.code == ReasonCode::RunLost;
+        if is_waived { Reason::new(ReasonCode::TimeLimit, &reason.detail) } else { reason.clone() }
+    }
+
     /// Why the task may run again after `outcome`; `None` if that ends it.
     pub(super) fn restart_after(&self, bound: &Bound, outcome: &RunOutcome) -> Option<Restart> {
-        let reason = outcome.reason.as_ref()?;
+        let reason = &self.underlying_reason(outcome.reason.as_ref()?);
         let history = self.history();
         let has_saved = history.saved_by == Some(bound.fence);
         let may_progress = has_saved || history.unsaved_runs < UNSAVED_RUNS_MAX - 1;
@@ -79,6 +88,7 @@ impl Task {
 
         match self.cause {
             Cause::Preemption => Some(Restart::Preempted),
+            Cause::Stalled if !self.features.contains(JobFeatures::STALL_TIMEOUT) => Some(Restart::Hung),
             Cause::Stalled => may_progress.then_some(Restart::Interrupted),
             _ if self.can_outlast_pool_limit(reason, outcome) && may_progress => Some(Restart::Continued),
             Cause::BookingEnd | Cause::Eviction | Cause::Ban | Cause::OrderFailure => Some(Restart::Interrupted),
@@ -103,6 +113,7 @@ impl Task {
 
     /// The reason with which the task ends, if its last run ended with `reason` and gave these grounds for another.
     pub(super) fn final_reason(&self, reason: Reason, outcome: &RunOutcome, restart: Option<Restart>) -> Reason {
+        let reason = self.underlying_reason(&reason);
         match restart {
             Some(_) if self.custody.runs > 1 => {
                 Reason::new(ReasonCode::AttemptsExhausted, format!("{} runs; the last: {reason}", self.custody.runs))
@@ -140,7 +151,7 @@ impl Task {
         }
         if has_saved {
             history.unsaved_runs = 0;
-        } else if self.cause == Cause::Stalled || restart == Restart::Continued {
+        } else if (self.cause == Cause::Stalled && restart != Restart::Hung) || restart == Restart::Continued {
             history.unsaved_runs = history.unsaved_runs.saturating_add(1);
         }
 
@@ -148,6 +159,11 @@ impl Task {
             Restart::Preempted => self.count_preemption(bound.fence, outcome.wall_ms, bound.saved_ms),
             Restart::Interrupted => self.count_interruption(),
             Restart::FellBack => self.count_free_run(&mut history),
+            // A program that is silent for long, such as in an evaluation, thus gets through in the end.
+            Restart::Hung => {
+                history.stall_timeout_ms = history.stall_timeout_ms.max(LEARNED_TIMEOUT_MS_MIN).saturating_mul(2);
+                self.count_free_run(&mut history);
+            }
             Restart::Continued => {
                 history.used_ms = history.used_ms.saturating_add(outcome.wall_ms.max(1_000));
                 self.count_free_run(&mut history);

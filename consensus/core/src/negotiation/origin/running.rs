@@ -223,7 +223,8 @@ impl Origin {
                 superseded.push(*attempt);
             }
         }
-        out.send(from, Message::Renewed(Renewed { round: renew.round, superseded, unanswered }));
+        let funded = self.renew_grants(now, from, &renew.runs, out);
+        out.send(from, Message::Renewed(Renewed { round: renew.round, superseded, unanswered, funded }));
         if !renew.complete {
             return;
         }
@@ -275,11 +276,13 @@ impl Origin {
         bound.acknowledged = true;
         let outcome = ended.outcome;
         task.cause = task.accepted_cause(if outcome.is_success() { Cause::Other } else { ended.cause });
+        let failure = outcome.reason.as_ref().map(|reason| task.underlying_reason(reason).code);
+        task.cancel_if_unfunded(now, self.me);
         if let Some(kept) = ended.kept_servers.filter(|kept| kept.run == attempt && kept.is_bounded()) {
             task.change_history(|history| history.kept = Some((from, now.wall, kept)));
 
             // A task that has had its whole `max_runtime` queues again like any other.
-            let is_at_limit = outcome.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::TimeLimit);
+            let is_at_limit = failure == Some(ReasonCode::TimeLimit);
             if task.restart_after(&bound, &outcome).is_none_or(|restart| restart == Restart::Failed && is_at_limit) {
                 task.release_servers(out);
             }
@@ -293,7 +296,7 @@ impl Origin {
             if outcome.is_success() {
                 region.learned.ran(outcome.wall_ms, task.need.max_runtime_ms);
             }
-            let theirs = outcome.reason.as_ref().is_some_and(|reason| reason.code.fault() == Fault::Provider);
+            let theirs = failure.is_some_and(|code| code.fault() == Fault::Provider);
             region.learned.failure.learn(!theirs || is_preempted);
             // Its outputs may be the next task's inputs.
             for (digest, _) in long_contents(outcome.outputs.iter().map(|file| (file.digest, file.size_bytes))) {

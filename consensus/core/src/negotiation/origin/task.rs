@@ -224,6 +224,7 @@ impl Task {
     pub fn profile(&self) -> RunProfile {
         let mut profile = RunProfile::from(&self.admission);
         profile.needs.features = self.features;
+        profile.stall_timeout_ms = self.custody.facts.history.stall_timeout_ms;
 
         // Without a guest, a provider would take a custodian that has adopted the task for its origin.
         if self.custody.promised.member != self.custody.origin {
@@ -241,7 +242,11 @@ impl Task {
     pub fn end_attempt(&mut self, now: Now, me: MemberId, provider: MemberId, why: Reason) {
         let preempted = self.custody.facts.spot.last_preempted;
         let is_preempted = self.custody.binding.as_ref().is_some_and(|binding| Some(binding.fence) == preempted);
-        self.failed_at.extend((why.code.fault() != Fault::Submitter && !is_preempted).then_some(provider));
+        let fence = self.custody.binding.as_ref().map(|binding| binding.fence);
+        let is_at_pool_limit = fence.is_some_and(|fence| self.custody.facts.cause_of(fence) == Cause::PoolTimeLimit);
+
+        let is_failure = why.code.fault() != Fault::Submitter && !is_preempted && !is_at_pool_limit;
+        self.failed_at.extend(is_failure.then_some(provider));
         self.last_failure = Some(why.clone());
         self.custody.unbind();
         let (actor, kind) = (Actor::Origin(me), EventKind::AttemptEnded);
@@ -273,6 +278,8 @@ impl Task {
     ) {
         self.events += 1;
         self.state = state;
+        self.meter_grant(now.wall);
+
         let mut detail = detail;
         if detail.len() > DETAIL_CHARS_MAX
             && let Some((cut, _)) = detail.char_indices().nth(DETAIL_CHARS_MAX)

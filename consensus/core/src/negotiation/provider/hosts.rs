@@ -8,10 +8,11 @@ use crate::negotiation::message::Attempt;
 use crate::negotiation::notice::Notice;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
+use crate::negotiation::progress::Silence;
 use crate::negotiation::record::LeasePhase;
 use crate::negotiation::target::Target;
 use crate::negotiation::volumes::{HostKey, host_key};
-use consensus_base::time::{Monotonic, Now};
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::MemberId;
 use cpi::reason::Reason;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +56,10 @@ pub enum HostInput {
     Judged(Attempt, consensus_gang::Verdict),
     /// A run has stopped logging and saving or, without a warning, has continued. It may be lost, so repeat it.
     Silent(Attempt, Option<String>),
+    /// Replaces what is stored of a run's silence. The next `Silent` reports its timeout to the holder.
+    Observed(Attempt, Silence),
+    /// A run has a checkpoint with its work up to this time. The time is 0 for a checkpoint that it has restored.
+    Saved(Attempt, Timestamp),
     /// A run's checkpoints are numbered after this one.
     CheckpointBase(Attempt, u64),
     /// Replaces the regions that have lasting volumes on each worker, by the worker's name.
@@ -150,8 +155,15 @@ impl Provider {
             HostInput::Exited(attempt) => self.spot.note_exited(&attempt),
             HostInput::Silent(attempt, warning) => {
                 if let Some(holder) = self.holder_of(&attempt) {
-                    out.notify(holder, Notice::Stall { run: attempt, warning });
+                    let timeout_ms = self.learned_timeout_ms(&attempt);
+                    out.notify(holder, Notice::Stall { run: attempt, warning, timeout_ms });
                 }
+            }
+            HostInput::Observed(attempt, silence) => {
+                self.change_progress(attempt, |progress| progress.silence = silence, out);
+            }
+            HostInput::Saved(attempt, at) => {
+                self.change_progress(attempt, |progress| progress.saved_at = progress.saved_at.max(Some(at)), out);
             }
             HostInput::CheckpointBase(attempt, sequence) => {
                 let Some(lease) = self.leases.get_mut(&attempt) else { return };

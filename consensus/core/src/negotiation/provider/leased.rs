@@ -20,6 +20,7 @@ use crate::negotiation::need::Need;
 use crate::negotiation::outage::is_interruption;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
+use crate::negotiation::progress::{RunProgress, Silence};
 use crate::negotiation::record::{LeasePhase, LeaseRecord, Record};
 use crate::negotiation::spot::SpotTerms;
 use crate::negotiation::target::Target;
@@ -78,11 +79,13 @@ impl Provider {
         self.open_spot(attempt, terms.spot);
         let spec = self.capacity.pool(slot.pool);
         let document = self.with_notice(document, &spec.name, terms.spot);
-        let document = self.within_time_limit(document, &spec.name);
+        let (document, uncut_limit_ms) = self.within_time_limit(document, &spec.name);
         let document =
             self.with_hosts_to_avoid(document, attempt.task, (slot.pool, slot.class), 1 + terms.others.len());
         let is_guest = profile.guest.map_or(origin, |guest| guest.origin) != self.me;
+        let silence = Silence { timeout_ms: profile.stall_timeout_ms, ..Silence::default() };
         let facts = LeaseFacts {
+            progress: RunProgress { silence, uncut_limit_ms, ..RunProgress::default() },
             profile,
             charging: terms.charging,
             spot: terms.spot,
@@ -244,6 +247,7 @@ impl Provider {
                     lease.facts_mut().frozen_locally = Some(false);
                 }
                 self.spot.note_started(now.wall, lease, out);
+                lease.note_began(now.wall, out);
                 if !std::mem::replace(&mut lease.running, true) {
                     self.changes += 1;
                 }
@@ -381,6 +385,7 @@ impl Provider {
         if let Some(eviction) = eviction_of(&lease.record).filter(|_| !outcome.is_success()) {
             outcome.reason = Some(eviction.clone());
         }
+        lease.waive_unsaved_time(now.wall, &mut outcome);
         let cause = lease.record.facts.cause.unless_succeeded(&outcome);
         if cause != Cause::Other {
             lease.facts_mut().cause = cause;
@@ -419,7 +424,7 @@ impl Provider {
         if cause == Cause::StartFailure && !is_one_host {
             let pool = lease.record.target.pool.to_string();
             self.record_start_failure(now, attempt.task, pool, (reason.clone(), lease.record.quantity));
-        } else if can_pass && cause != Cause::Stalled {
+        } else if can_pass && !matches!(cause, Cause::Stalled | Cause::PoolTimeLimit) {
             self.record_setback(now, attempt, reason, outcome.wall_ms);
         }
 

@@ -104,15 +104,20 @@ impl Provider {
         }
     }
 
-    /// Shortens a run to its pool's time limit. Its origin continues the task afterwards.
-    pub(super) fn within_time_limit(&self, document: Bytes, pool: &str) -> Bytes {
+    /// Shortens a run to its pool's time limit. Its origin continues the task afterwards. Also returns the limit
+    /// that the run had, if it was shortened.
+    pub(super) fn within_time_limit(&self, document: Bytes, pool: &str) -> (Bytes, Option<u64>) {
         let limit_ms = self.restrictions.limits.get(pool).and_then(|limits| limits.runtime_ms_max);
-        let is_shorter = |ms: &u64| read_document(&document).is_ok_and(|task| *ms < task.max_runtime.ms);
-        let Some(ms) = limit_ms.filter(is_shorter) else { return document };
+        let Some(ms) = limit_ms else { return (document, None) };
+        let uncut_ms = read_document(&document).map_or(0, |task| task.max_runtime.ms);
+        if uncut_ms <= ms {
+            return (document, None);
+        }
 
-        edit_document(&document, |fields| {
+        let shortened = edit_document(&document, |fields| {
             fields.insert("max_runtime".to_owned(), serde_json::json!(DurationText { ms }));
-        })
+        });
+        (shortened, Some(uncut_ms))
     }
 
     /// Makes a lasting refusal transient if another pool could take the task later. The origin names only pools with

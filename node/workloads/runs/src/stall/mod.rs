@@ -1,6 +1,8 @@
-//! Finds runs that have stopped logging and saving, reports them, and stops them at their `stall_timeout`.
+//! Finds runs that have stopped logging and saving, reports them, and stops them at their `stall_timeout`. A task that
+//! has a checkpoint and sets no timeout gets one that is learned from its runs.
 //!
-//! It reads only what every backend offers. The task's origin decides whether the task runs again.
+//! It reads only what every backend offers. The lease stores the learned timeout and a long silence, so both outlast a
+//! restart of the node. The negotiator decides who pays for a stall, and whether the task runs again.
 
 mod clock;
 
@@ -10,9 +12,9 @@ use crate::logs::ranks::LogSource;
 use crate::logs::size;
 use adapter_contract::contract::{Adapter, AdapterError, RunKey};
 use adapter_files::log::{Part, STREAMS};
-use clock::{Finding, SilenceClock};
+use clock::{Finding, SilenceClock, Timeout};
 use consensus_core::admission::RunKind;
-use consensus_core::negotiation::HostInput;
+use consensus_core::negotiation::{HostInput, LEARNED_TIMEOUT_MS_MIN, Silence};
 use consensus_gang::{EndCause, Verdict};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
@@ -25,8 +27,8 @@ use tokio::time::Instant;
 
 /// The default grace period of a stalled run, which is unlikely to use it.
 pub(super) const GRACE_MS: u64 = 30_000;
-/// The provider bears the unsaved time of a stalled run if that is at most this, plus a tenth of the saved time.
-const UNCHARGED_MIN: Duration = Duration::from_secs(5 * 60);
+/// A shorter silence is forgotten at a restart of the node.
+const STORED_SILENCE_MIN: Duration = Duration::from_secs(10 * 60);
 /// Most logs grow by less between two polls, and then need no search for their end.
 const READ_BYTES: usize = 64 << 10;
 
@@ -36,8 +38,18 @@ pub(super) struct Written {
     /// Of each stream of each rank.
     log_lengths: Vec<u64>,
     checkpoint: u64,
+    /// Whether it has saved its work or restored a checkpoint. Only a run with a learned timeout needs that.
+    has_checkpoint: bool,
     /// The backend's report, which changes while it uploads the run's outputs.
     progress: Option<String>,
+}
+
+impl Written {
+    /// A number that grows with the logs and the checkpoints. It shows after a restart whether a silence has lasted.
+    fn total(&self) -> u64 {
+        let checkpoints = self.checkpoint.saturating_add(self.has_checkpoint.into());
+        self.log_lengths.iter().copied().fold(checkpoints, u64::saturating_add)
+    }
 }
 
 /// The executor's state for one run.
@@ -48,34 +60,45 @@ pub(super) struct StallWatch {
     clock: Option<SilenceClock>,
     written: Option<Written>,
     is_polling: bool,
-    /// When this process first saw the run running, and when it noticed its latest checkpoint.
-    began_at: Option<Instant>,
-    saved_at: Option<Instant>,
+    /// What the run's lease stores.
+    stored: Silence,
 }
 
-impl StallWatch {
-    fn note_running(&mut self, now: Instant, spec: &TaskDocument, is_reattached: bool) {
-        self.began_at.get_or_insert(now);
-        if spec.job.checkpoint.is_some() && !is_reattached {
-            // Nothing is unsaved when a run begins.
-            self.saved_at.get_or_insert(now);
+/// `learned_ms` is the timeout that the run's lease stores.
+fn timeout_of(kind: RunKind, spec: &TaskDocument, learned_ms: u64) -> Timeout {
+    match (spec.job.stall_timeout, &spec.job.checkpoint) {
+        (Some(timeout), _) => Timeout::Written(Duration::from_millis(timeout.ms)),
+        (None, Some(checkpoint)) if !may_idle(kind, spec) => {
+            // A save shows that the run is alive only once it is packed.
+            let least_ms = LEARNED_TIMEOUT_MS_MIN.max(checkpoint.every.ms.saturating_mul(2));
+            Timeout::Learned(Duration::from_millis(learned_ms.max(least_ms)))
         }
+        _ => Timeout::Never,
     }
+}
 
-    /// The code that a stalled run ends with, which decides its bill. Nobody knows whose fault a hang is, so a short one
-    /// counts as an interruption. A longer one is charged, or silence would buy free computing.
-    fn code(&self, now: Instant) -> ReasonCode {
-        match self.began_at.zip(self.saved_at) {
-            Some((began, saved)) if now - saved <= UNCHARGED_MIN + (saved - began) / 10 => ReasonCode::RunLost,
-            _ => ReasonCode::KilledBySignal,
-        }
+/// What the lease should store. A run that writes steadily thus causes no writes.
+fn silence_to_store(clock: &SilenceClock, written: u64) -> Silence {
+    let timeout_ms = match clock.timeout() {
+        Timeout::Never => return Silence::default(),
+        Timeout::Written(_) => 0,
+        Timeout::Learned(timeout) => u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
+    };
+
+    if clock.silent_for() < STORED_SILENCE_MIN {
+        return Silence { timeout_ms, ..Silence::default() };
     }
+    Silence { timeout_ms, silent_ms: clock.silent_for().as_millis() as u64, written }
 }
 
 /// The replicas of a service and runs with a lasting home, such as workspaces, are silent whenever nobody uses them.
+fn may_idle(kind: RunKind, spec: &TaskDocument) -> bool {
+    matches!(kind, RunKind::Replica { .. } | RunKind::Workspace)
+        || spec.job.lasting_volumes.iter().any(|volume| volume.home)
+}
+
 fn is_watched(kind: RunKind, spec: &TaskDocument) -> bool {
-    let may_idle = matches!(kind, RunKind::Replica { .. }) || spec.job.lasting_volumes.iter().any(|volume| volume.home);
-    is_expected_to_write(spec) || !may_idle
+    is_expected_to_write(spec) || !may_idle(kind, spec)
 }
 
 fn is_expected_to_write(spec: &TaskDocument) -> bool {
@@ -139,10 +162,15 @@ impl RunExecutor {
                 continue;
             }
 
-            let timeout = job.spec.job.stall_timeout.map(|timeout| Duration::from_millis(timeout.ms));
-            let is_reattached = !job.start;
-            watch.note_running(now, &job.spec, is_reattached);
-            let clock = watch.clock.get_or_insert_with(|| SilenceClock::new(now, timeout, is_reattached));
+            let clock = watch.clock.get_or_insert_with(|| {
+                if is_expected_to_write(&job.spec) {
+                    watch.stored = self.backends.progress_of(*key).silence;
+                }
+
+                let timeout = timeout_of(job.kind, &job.spec, watch.stored.timeout_ms);
+                let is_reattached = !job.start;
+                SilenceClock::new(now, timeout, Duration::from_millis(watch.stored.silent_ms), is_reattached)
+            });
             if watch.is_polling || !clock.take_turn(now) {
                 continue;
             }
@@ -172,54 +200,40 @@ impl RunExecutor {
         let counts = job.phase == Phase::Running && !job.cancel && (has_logged || is_expected_to_write(&job.spec));
         let Some(mut written) = written.filter(|_| counts) else { return clock.pause() };
         written.checkpoint = job.saver.as_ref().map_or(0, |saver| saver.latest.load(Ordering::Relaxed));
-        let has_changed = watch.written.as_ref().is_some_and(|before| *before != written);
-        let now = Instant::now();
-        if written.checkpoint > watch.written.as_ref().map_or(0, |before| before.checkpoint) {
-            watch.saved_at = Some(now);
-        }
+
+        // The first checkpoint also ends the silence before it, even if its number has yet to arrive.
+        let is_learned = matches!(clock.timeout(), Timeout::Learned(_));
+        let had_checkpoint = watch.written.as_ref().is_some_and(|before| before.has_checkpoint);
+        written.has_checkpoint = had_checkpoint || (is_learned && self.backends.progress_of(key).saved_at.is_some());
+
+        let has_changed = match &watch.written {
+            Some(before) => *before != written,
+            None => watch.stored.silent_ms > 0 && watch.stored.written != written.total(),
+        };
+        let finding = clock.observe(Instant::now(), has_changed, written.has_checkpoint);
+
+        let silence = silence_to_store(clock, written.total());
+        let update = (silence != watch.stored).then_some(HostInput::Observed(key, silence));
+        watch.stored = silence;
         watch.written = Some(written);
 
-        let inputs = match clock.observe(now, has_changed) {
-            None => return,
+        let inputs = match finding {
+            None => Vec::new(),
             Some(Finding::Continued) => vec![HostInput::Silent(key, None)],
             Some(Finding::Silent(time)) => vec![HostInput::Silent(key, Some(describe(time)))],
             Some(Finding::TimedOut(time)) => {
                 tracing::info!(task_id = %key.task, fence = %key.fence, "stopping a stalled run");
                 watch.has_timed_out = true;
-                let reason = Reason::new(watch.code(now), format!("{} (`stall_timeout`)", describe(time)));
+                let remark = if is_learned { "the next run may be silent twice as long" } else { "`stall_timeout`" };
+                let reason = Reason::new(ReasonCode::KilledBySignal, format!("{} ({remark})", describe(time)));
                 let verdict = Verdict::new(EndCause::Stall, reason.clone());
                 let warning = HostInput::Silent(key, Some(describe(time)));
                 vec![warning, HostInput::Judged(key, verdict), HostInput::Displace(key, reason)]
             }
         };
         let Some(negotiator) = self.backends.fetch_reports() else { return };
-        for input in inputs {
+        for input in update.into_iter().chain(inputs) {
             let _ = negotiator.send(input);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_short_stall_before_the_first_save_is_not_charged() {
-        let saving = r#"{"name":"t","checkpoint":{"path":"c"}}"#;
-        for (document, is_reattached, minutes, expected) in [
-            (saving, false, 2, ReasonCode::RunLost),
-            (saving, false, 10, ReasonCode::KilledBySignal),
-            (saving, true, 2, ReasonCode::KilledBySignal),
-            (r#"{"name":"t"}"#, false, 2, ReasonCode::KilledBySignal),
-        ] {
-            let spec: TaskDocument = serde_json::from_str(document).unwrap();
-            let began = Instant::now();
-            let stopped = began + Duration::from_secs(minutes * 60);
-
-            let mut watch = StallWatch::default();
-            watch.note_running(began, &spec, is_reattached);
-            watch.note_running(stopped, &spec, is_reattached);
-            assert_eq!(watch.code(stopped), expected, "{document} {is_reattached} {minutes}");
         }
     }
 }

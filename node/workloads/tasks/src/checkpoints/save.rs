@@ -9,6 +9,7 @@ use adapter_contract::contract::AdapterError;
 use adapter_contract::job::CheckpointFound;
 use adapter_files::delivery::Outage;
 use consensus_base::time::Timestamp;
+use consensus_core::negotiation::HostInput;
 use cpi::reason::ReasonCode;
 use node_runs::custodians::{Checkpoint, SavingRun};
 use node_runs::store_checkpoint;
@@ -107,6 +108,10 @@ impl Driver<'_> {
 
     /// Continues after the checkpoint that was taken before this node restarted, or that the run started from.
     async fn start(&mut self) -> Result<(), String> {
+        if self.run.restored.is_some() {
+            self.report_saved(Timestamp(0)).await;
+        }
+
         match self.local.saves().newest {
             Some(newest) => self.sequence = newest.sequence.saturating_sub(self.number_of(0)?),
             // It may not have reached another region yet.
@@ -121,6 +126,13 @@ impl Driver<'_> {
             None => {}
         }
         Ok(())
+    }
+
+    /// Records on the lease that the task has a checkpoint, with the run's work up to `at`.
+    async fn report_saved(&self, at: Timestamp) {
+        let input = HostInput::Saved(self.run.lease.key, at);
+        let negotiation = &self.local.service.peers.negotiation;
+        let _ = negotiation.update(move |machine, now| machine.handle_host(now, input)).await;
     }
 
     /// Makes the next poll try again a checkpoint that was given up at least `ago`. There may be space for it now.
@@ -230,6 +242,9 @@ impl Driver<'_> {
             saves.work_saves = stored.saves;
         });
         changed.await.map_err(failed)?;
+        if stored.has_work {
+            self.report_saved(checkpoint.at).await;
+        }
 
         if self.local.is_custodian()
             && let Err(error) =

@@ -61,6 +61,14 @@ impl TaskRecords {
         Ok(self.lease(run)?.map_or(0, |lease| lease.facts.checkpoint_base))
     }
 
+    /// The progress of a run in this region. `None` if its lease is settled, or cannot be read.
+    pub fn run_progress(&self, run: Attempt) -> Option<consensus_core::negotiation::RunProgress> {
+        let lease = self.lease(run).inspect_err(|error| {
+            tracing::warn!(task_id = %run.task, %error, "failed to read a lease's progress");
+        });
+        Some(lease.ok()??.facts.progress)
+    }
+
     pub(crate) fn checkpoint_history(&self, task: TaskId) -> Result<CheckpointHistory, TaskRecordsError> {
         Ok(HISTORY.get(&self.records, &task)?.unwrap_or_default())
     }

@@ -14,7 +14,8 @@ impl TaskService {
             code: "stalled".to_owned(),
             detail,
             sentence: "The program may be hung, and is still charged.".to_owned(),
-            next_step: "See `task logs` and `task top`. With `stall_timeout`, such a run is restarted.".to_owned(),
+            next_step: "See `task logs` and `task top`. With a checkpoint or `stall_timeout`, such a run is restarted."
+                .to_owned(),
             fault: "submitter".to_owned(),
             retryable: false,
         })

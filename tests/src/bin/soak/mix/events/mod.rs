@@ -5,6 +5,7 @@ mod capacity;
 mod custody;
 mod network;
 mod nodes;
+mod progress;
 mod removals;
 
 use super::MixOptions;
@@ -46,6 +47,8 @@ pub enum Event {
     VolumeMoved,
     Preemption,
     MachineReleased,
+    Hang,
+    PoolLimit,
     DependencyDeleted,
     UserRemoved,
     ProjectRemoved,
@@ -289,6 +292,8 @@ pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyho
         Event::VolumeMoved => capacity::move_volumes(world, findings)?,
         Event::Preemption => capacity::preempt(world, findings)?,
         Event::MachineReleased => capacity::release_machines(world)?,
+        Event::Hang => progress::hang(world, outage, findings)?,
+        Event::PoolLimit => progress::reach_pool_limit(world, findings)?,
         Event::DependencyDeleted => removals::delete_dependencies(world, findings),
         Event::UserRemoved => removals::remove_user(world, at)?,
         Event::ProjectRemoved => removals::remove_project(world, at, findings)?,
