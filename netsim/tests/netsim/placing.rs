@@ -1,5 +1,6 @@
 //! Placement tests: where tasks go, how many messages that takes, and how stale digests and silent regions are handled.
 
+use consensus_core::admission::{Guest, Pseudonym};
 use consensus_core::negotiation::{Input, NegotiationConfig};
 use cpi::reason::ReasonCode;
 use netsim::World;
@@ -145,6 +146,58 @@ fn a_plan_lists_every_region_and_runs_as_planned() {
     assert!(world.run_while(10_000, |w| w.holder(0, id).is_some()));
     assert_eq!(world.holder(0, id), Some(world.index(choice.member)));
     assert!(world.run_while(60_000, |w| w.end(0, id) == Some(None)));
+    sound(&world);
+}
+
+/// The only server with chips is held for a plan of `user`, and its region's digest shows that.
+fn held_for(user: Pseudonym) -> World {
+    let regions = vec![(place(0), vec![pool("cpu", 2, 0)]), (place(1), vec![pool("gpu", 1, 8)])];
+    let mut world = World::new(11, Wan::uniform(2, 10), NegotiationConfig::default(), regions);
+    world.run_until(100);
+
+    let guest = Guest { origin: world.machine(0).me(), pseudonym: Some(user) };
+    world.feed(0, Input::ProjectPlan("default".to_owned(), Some(guest), Box::new(plan_request(1, &gpu_task(8)))));
+    assert!(world.run_while(2_000, |w| !w.plans.is_empty()));
+
+    world.run_until(world.now_ms + 10_000);
+    world
+}
+
+#[test]
+fn a_users_next_plan_gets_the_capacity_that_was_held_for_that_user_only() {
+    let ann = Pseudonym([1; Pseudonym::BYTES]);
+    let bob = Pseudonym([2; Pseudonym::BYTES]);
+
+    for (user, is_free) in [(bob, false), (ann, true)] {
+        let mut world = held_for(ann);
+        world.update(0, |machine, _| machine.release_holds(user, None));
+        world.feed(0, Input::Plan(Box::new(plan_request(2, &gpu_task(8)))));
+
+        assert!(world.run_while(2_000, |w| w.plans.len() == 2));
+        assert_eq!(world.plans[1].choice.is_some(), is_free);
+        sound(&world);
+    }
+}
+
+#[test]
+fn a_plan_whose_hold_was_released_still_runs_if_its_place_is_free() {
+    let ann = Pseudonym([1; Pseudonym::BYTES]);
+    let mut world = held_for(ann);
+    let plan = world.plans[0].plan;
+
+    world.update(0, |machine, now| {
+        machine.release_holds(ann, Some(plan));
+        assert!(machine.is_plan_held(now, plan));
+
+        machine.release_holds(ann, None);
+        assert!(!machine.is_plan_held(now, plan));
+    });
+
+    let mut planned = submission(1, &gpu_task(8));
+    planned.plan = Some(plan);
+    world.feed(0, Input::Submit(Box::new(planned)));
+
+    assert!(world.run_while(60_000, |w| w.end(0, task_id(1)) == Some(None)));
     sound(&world);
 }
 

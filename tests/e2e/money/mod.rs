@@ -1,6 +1,7 @@
 //! Prices, budgets, receipts and settlement.
 
 mod admission;
+mod arrays;
 pub(crate) mod billing;
 mod bookings;
 pub(crate) mod budgets;
@@ -9,6 +10,7 @@ mod charging;
 mod credit_notes;
 mod machine_billing;
 mod prepaid;
+mod quotes;
 mod reports;
 mod settlement;
 mod spending;

@@ -46,6 +46,7 @@ pub mod problem;
 pub mod products;
 pub mod proposals;
 pub mod quotas;
+pub mod quotes;
 pub mod reports;
 pub mod scheduling;
 pub mod secrets;

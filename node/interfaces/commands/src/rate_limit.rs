@@ -9,7 +9,7 @@ use tokio::time::Instant;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 fn is_refused_early(problem: &Problem) -> bool {
-    let needs_admission = ["/v1/tasks", "/v1/plans"].contains(&problem.instance.as_str());
+    let needs_admission = ["/v1/tasks", "/v1/tasks:quote", "/v1/plans"].contains(&problem.instance.as_str());
     problem.code == Code::RateLimited.text() || (needs_admission && problem.code == Code::Busy.text())
 }
 

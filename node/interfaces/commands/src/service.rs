@@ -71,6 +71,8 @@ pub(crate) const VERSIONS: &[Column] = &[
     column("AGE", "created_at", Kind::Age),
     column("GIVEN UP", "broken", Kind::Text),
 ];
+const QUOTE_ROUTE: &str = "/v1/services:quote";
+
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The `service` subcommands.
@@ -240,16 +242,19 @@ async fn up(context: &Context, arguments: UpArgs) -> Result<(), CliError> {
     if arguments.dry_run {
         output.say(format!("ok: service {:?}", task.name));
         if let Ok(client) = context.client() {
-            crate::spending::preview(&client, output, "services", &document).await;
+            match crate::spending::request_quote(&client, QUOTE_ROUTE, &document).await {
+                Ok(quote) => crate::spending::preview_quote(output, &quote, &document),
+                Err(error) => output.say(format!("the cost is not available: {error}")),
+            }
         }
         return Ok(());
     }
 
     let client = context.client()?;
-    crate::spending::announce(&client, output, "services", &document).await;
+    let route = path(&task.name, "");
+    let route = crate::spending::announce_and_hold(&client, output, (QUOTE_ROUTE, &route), &document).await;
     inputs.upload(&client, output).await?;
-    let service: Reply<ServiceView> =
-        client.call_as(Method::PUT, &path(&task.name, ""), Extra::json(&document)).await?;
+    let service: Reply<ServiceView> = client.call_as(Method::PUT, &route, Extra::json(&document)).await?;
     let curl = curl_line(context, &client, &service);
     follow(context, &client, service, arguments.wait).await?;
 

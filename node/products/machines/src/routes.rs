@@ -9,16 +9,18 @@ use axum::extract::ws::WebSocketUpgrade;
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use node_api::access::Permission;
+use node_api::access::{Owner, Permission};
 use node_api::machines::{MachineSize, MachineState, MachineTerms, MachineTermsChange, NewMachine, RentedMachine};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code};
+use node_api::quotes::{QuoteView, QuotedAction};
 use node_http::audited;
 use node_http::authenticate::{require_csrf_token, until_revoked};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use node_streams::{MachinePort, upgrade_to_stream};
+use node_tasks::routes::QuoteQuery;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -28,6 +30,7 @@ pub fn router() -> OpenApiRouter<AppState> {
     node_http::routes![
         list => AnyProject(Machines),
         create => AnyProject(Machines),
+        quote_machine => AnyProject(Machines),
         get => AnyProject(Machines),
         resize => AnyProject(Machines),
         delete => AnyProject(Machines),
@@ -81,7 +84,19 @@ struct HostedQuery {
     page_token: Option<String>,
 }
 
-/// Options for creating or resizing a machine.
+/// Options for creating a machine.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct CreateQuery {
+    /// Only returns the machine as it would be, with its price.
+    #[serde(default)]
+    dry_run: bool,
+    /// The `id` of this request's quote. The request is refused with `plan_changed` if it would cost more.
+    quote: Option<String>,
+}
+
+/// Options for resizing a machine.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
@@ -126,8 +141,25 @@ async fn list(
     Ok(Json(page.cut(views, order)))
 }
 
+fn action_of(owner: &Owner<'_>, new: &NewMachine) -> QuotedAction {
+    QuotedAction::new(owner, "create-machine", new)
+}
+
+/// Quotes the best machine that any region offers.
+#[utoipa::path(post, path = "/v1/machines:quote", tag = "quotes", request_body = NewMachine,
+    responses((status = 200, description = "The quote", body = QuoteView)))]
+async fn quote_machine(
+    State(state): State<AppState>,
+    machines: AfterBody,
+    creator: Creator,
+    Json(new): Json<NewMachine>,
+) -> Result<Json<QuoteView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Machines)?;
+    Ok(Json(machines?.0.quote(action_of(&owner, &new), &owner, &new).await?))
+}
+
 /// Rents the best machine that any region offers. It is charged from when it is ready until it is deleted.
-#[utoipa::path(post, path = "/v1/machines", tag = "machines", request_body = NewMachine, params(OrderQuery),
+#[utoipa::path(post, path = "/v1/machines", tag = "machines", request_body = NewMachine, params(CreateQuery),
     responses(
         (status = 201, description = "Ordered", body = RentedMachine),
         (status = 200, description = "The result of a dry run", body = RentedMachine)))]
@@ -135,11 +167,14 @@ async fn create(
     State(state): State<AppState>,
     machines: AfterBody,
     creator: Creator,
-    Query(query): Query<OrderQuery>,
+    Query(query): Query<CreateQuery>,
     Json(new): Json<NewMachine>,
 ) -> Result<(StatusCode, Json<RentedMachine>), ApiError> {
     let owner = creator.owner(&state, Permission::Machines)?;
-    let view = machines?.0.create(&owner, &new, query.dry_run).await?;
+    let terms = QuoteQuery { quote: query.quote }.terms(action_of(&owner, &new))?;
+    let quoted = terms.and_then(|terms| terms.offer);
+
+    let view = machines?.0.create(&owner, &new, quoted.as_ref(), query.dry_run).await?;
     Ok((if query.dry_run { StatusCode::OK } else { StatusCode::CREATED }, Json(view)))
 }
 

@@ -5,18 +5,22 @@ use crate::controller::Controller;
 use crate::service::{Key, absent, check_up};
 use axum::extract::State;
 use axum::http::StatusCode;
-use node_api::access::Permission;
+use cpi::task::TaskDocument;
+use node_api::access::{Owner, Permission};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
-use node_api::services::{ParsedService, REPLICAS_MAX, RollbackService, ScaleService, ServiceView, parse_service};
-use node_api::spending::EstimateView;
+use node_api::quotes::{QuoteView, QuotedAction, RecurringCharge, RecurringKind};
+use node_api::services::{
+    ParsedService, REPLICAS_MAX, RollbackService, ScaleService, ServiceSpec, ServiceView, parse_service,
+};
+use node_api::spending::{EstimateView, SpendKind};
 use node_api::tasks::DocumentText;
 use node_api::time::now_ms;
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use node_secrets::Secrets;
-use node_tasks::routes::{DocumentBody, check_inputs};
+use node_tasks::routes::{DocumentBody, QuoteQuery, check_inputs};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -33,6 +37,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         restart => AnyProject(Submit),
         down => AnyProject(Cancel),
         service => AnyProject(Submit),
+        quote_service => AnyProject(Submit),
         estimate => AnyProject(View),
     ]
 }
@@ -66,9 +71,33 @@ async fn parse(Json(DocumentText { text }): Json<DocumentText>) -> Result<Json<P
     Ok(Json(parsed))
 }
 
+fn action_of(owner: &Owner<'_>, task: &TaskDocument, spec: &ServiceSpec) -> QuotedAction {
+    QuotedAction::new(owner, "put-service", &(task, spec))
+}
+
+/// Quotes a service document: the offer for one replica, and the most that all its replicas cost each day. The inputs need
+/// not be uploaded.
+#[utoipa::path(post, path = "/v1/services:quote", tag = "quotes", request_body = Object,
+    responses((status = 200, description = "The quote", body = QuoteView)))]
+async fn quote_service(
+    State(state): State<AppState>,
+    services: Result<Service<Services>, ApiError>,
+    creator: Creator,
+    body: DocumentBody,
+) -> Result<Json<QuoteView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let (task, spec) = body.parse_with(&state, parse_service)?;
+    let Service(services) = services?;
+
+    let replicas = u64::from(spec.max_replicas);
+    let (estimate, offer) = services.tasks.quote_runs(&owner, SpendKind::Service, &task, replicas).await?;
+    let recurring = RecurringCharge::of(RecurringKind::Replicas, &estimate.costs).into_iter().collect();
+    Ok(Json(QuoteView::new(action_of(&owner, &task, &spec), estimate, offer, recurring)))
+}
+
 /// Creates or updates a service from a task document with a `service` block, in JSON or YAML.
 #[utoipa::path(put, path = "/v1/services/{service}", tag = "services", request_body = Object,
-    params(("service" = String, Path, description = "The service's name, as in the document")),
+    params(("service" = String, Path, description = "The service's name, as in the document"), QuoteQuery),
     responses((status = 200, description = "Stored; its replicas follow", body = ServiceView)))]
 async fn put(
     State(state): State<AppState>,
@@ -76,6 +105,7 @@ async fn put(
     secrets: Result<Service<Secrets>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
+    Query(query): Query<QuoteQuery>,
     body: DocumentBody,
 ) -> Result<Json<ServiceView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
@@ -87,6 +117,11 @@ async fn put(
     check_inputs(&state, &creator.caller, &task).await?;
     let (Service(services), key) = (services?, (owner.project.to_owned(), name));
     let Service(secrets) = secrets?;
+
+    // Replicas come and go, so only the ceiling binds them.
+    if let Some(terms) = query.terms(action_of(&owner, &task, &spec))? {
+        terms.check_ceiling(&services.estimate(&owner, &task, spec.max_replicas).await?)?;
+    }
 
     let promotions = services.tasks.begin_promotions(&key.0, &task).await;
     let stored = match services.candidate(&secrets, &key.0, task, spec).await {

@@ -160,6 +160,7 @@ impl Services {
         candidate: Candidate,
     ) -> Result<ServiceView, ApiError> {
         let mut approval = self.reserve(owner, key, &candidate.task, candidate.spec.max_replicas).await?;
+        self.tasks.spending().release_holds(owner.user, None).await;
         let mut warnings: Vec<String> = self.warning(owner, key, &candidate).await.into_iter().collect();
 
         let mut all = self.all.lock().await;

@@ -15,6 +15,7 @@ mod idle;
 mod limit;
 mod names;
 mod orphans;
+mod quotes;
 mod recovery;
 pub mod routes;
 mod service;

@@ -75,6 +75,13 @@ pub(crate) fn reported_warning(name: &str, task: &TaskView) -> Option<String> {
     Some(format!("workspace {name} is about to be stopped: {}", reason.detail))
 }
 
+pub(crate) fn check_limit(limit_ms: u64) -> Result<(), ApiError> {
+    if limit_ms > LIMIT_MS_MAX {
+        return Err(ApiError::new(Code::Conflict, "a workspace runs for at most 90 days from one start"));
+    }
+    Ok(())
+}
+
 impl Workspaces {
     /// Shows the warnings that are new on the terminals of a running workspace.
     pub(crate) async fn warn_of_limits(&self, name: &str, row: &Row, id: TaskId, task: &TaskView) {
@@ -91,6 +98,19 @@ impl Workspaces {
         }
     }
 
+    /// The task of a running workspace, its clock, and all the time that it has been promised, in ms.
+    pub(crate) fn running_start(&self, key: &Key) -> Result<(TaskId, RunClock, u64), ApiError> {
+        let row = self.row(key)?;
+        let Some((id, clock)) = row.task.and_then(|id| Some((id, self.streams.run_clock(id)?))) else {
+            let error = ApiError::new(Code::Conflict, format!("workspace {} is not running", key.1));
+            return Err(
+                error.hint(format!("To change its next start, run `causeway workspace update {} --time TIME`.", key.1))
+            );
+        };
+
+        Ok((id, clock, clock.limit_ms + row.renewal.map_or(0, |renewal| renewal.for_ms)))
+    }
+
     /// Gives a running workspace more time. If its provider cannot, it starts again at its limit, as `next`.
     pub(crate) async fn extend(
         &self,
@@ -101,22 +121,12 @@ impl Workspaces {
     ) -> Result<(), ApiError> {
         // Not `changing`, which a slow provider would withhold from every stop.
         let _extending = self.extending.lock().await;
-        let row = self.row(key)?;
-        let Some((id, clock)) = row.task.and_then(|id| Some((id, self.streams.run_clock(id)?))) else {
-            let error = ApiError::new(Code::Conflict, format!("workspace {} is not running", key.1));
-            return Err(
-                error.hint(format!("To change its next start, run `causeway workspace update {} --time TIME`.", key.1))
-            );
-        };
-
-        let promised_ms = clock.limit_ms + row.renewal.map_or(0, |renewal| renewal.for_ms);
+        let (id, clock, promised_ms) = self.running_start(key)?;
         let limit_ms = match extension {
             Extension::By(ms) => promised_ms.saturating_add(ms),
             Extension::To(ms) => ms,
         };
-        if limit_ms > LIMIT_MS_MAX {
-            return Err(ApiError::new(Code::Conflict, "a workspace runs for at most 90 days from one start"));
-        }
+        check_limit(limit_ms)?;
 
         // An approval is for the whole run, or small extensions would add up to any sum.
         next.max_runtime = DurationText { ms: limit_ms };

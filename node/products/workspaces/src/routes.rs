@@ -2,6 +2,7 @@
 
 use crate::Workspaces;
 use crate::limit::Extension;
+use crate::quotes;
 use crate::service::{Definition, Key, state_of};
 use crate::spec::{self, Document};
 use crate::task::{document_of, fields, validated, volume_of};
@@ -10,7 +11,7 @@ use axum::http::{HeaderMap, StatusCode};
 use node_api::access::{Owner, Permission};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
-use node_api::spending::{EstimateView, SpendKind};
+use node_api::quotes::QuotedOffer;
 use node_api::volumes::NewVolume;
 use node_api::workspaces::{
     ExtendWorkspace, NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceState, WorkspaceView,
@@ -20,7 +21,7 @@ use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::idempotency::answer_once;
 use node_http::state::AppState;
-use node_tasks::routes::DocumentBody;
+use node_tasks::routes::{DocumentBody, QuoteQuery};
 use node_volumes::snapshots::Snapshots;
 use serde_json::{Value, json};
 use utoipa_axum::router::OpenApiRouter;
@@ -43,11 +44,14 @@ pub fn router() -> OpenApiRouter<AppState> {
         start => AnyProject(Submit),
         stop => AnyProject(Cancel),
         delete => AnyProject(Cancel),
-        workspace => AnyProject(Submit),
+        quotes::workspace => AnyProject(Submit),
+        quotes::quote_workspace => AnyProject(Submit),
+        quotes::quote_workspace_start => AnyProject(Submit),
+        quotes::quote_workspace_extension => AnyProject(Submit),
     ]
 }
 
-fn key_of(owner: &Owner<'_>, name: String) -> Key {
+pub(crate) fn key_of(owner: &Owner<'_>, name: String) -> Key {
     (owner.project.to_owned(), name)
 }
 
@@ -66,13 +70,14 @@ async fn list(
 }
 
 /// Creates a workspace and its home volume, and starts it. If the start is refused, nothing is kept.
-#[utoipa::path(post, path = "/v1/workspaces", tag = "workspaces", request_body = NewWorkspace,
+#[utoipa::path(post, path = "/v1/workspaces", tag = "workspaces", request_body = NewWorkspace, params(QuoteQuery),
     responses((status = 201, description = "Created, and starting", body = WorkspaceView)))]
 async fn create(
     State(state): State<AppState>,
     workspaces: Result<Service<Workspaces>, ApiError>,
     snapshots: Result<Service<Snapshots>, ApiError>,
     creator: Creator,
+    Query(query): Query<QuoteQuery>,
     Json(new): Json<NewWorkspace>,
 ) -> Result<(StatusCode, Json<WorkspaceView>), ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
@@ -93,7 +98,14 @@ async fn create(
         let detail = format!("task {} has the name {} and has not ended", other.short_id, new.name);
         return Err(ApiError::new(Code::Conflict, detail).hint("Choose another name."));
     }
-    let volume = place_volume(&state, &workspaces, &owner, &new, &definition.document).await?;
+
+    let terms = query.terms(quotes::creation(&owner, &new))?;
+    let quoted = terms.as_ref().and_then(|terms| terms.offer.as_ref());
+    let volume = place_volume(&state, &workspaces, &owner, &new, &definition.document, quoted).await?;
+    if let Some(terms) = &terms {
+        terms.check(&workspaces.quote_creation(&state, &snapshots, &owner, &new, Ok(&volume)).await?)?;
+    }
+
     let task = definition.task.clone();
     workspaces.create(&snapshots, &owner, &key, volume, definition).await?;
 
@@ -105,47 +117,6 @@ async fn create(
         return Err(error);
     }
     Ok((StatusCode::CREATED, Json(workspaces.get(&key)?)))
-}
-
-/// Returns what a new workspace costs: one start up to its time limit, and its home with its snapshots each day. Its
-/// inputs need not be uploaded.
-#[utoipa::path(post, path = "/v1/workspaces:estimate", tag = "estimates", request_body = NewWorkspace,
-    responses((status = 200, description = "The estimate", body = EstimateView)))]
-async fn workspace(
-    State(state): State<AppState>,
-    workspaces: Result<Service<Workspaces>, ApiError>,
-    snapshots: Result<Service<Snapshots>, ApiError>,
-    creator: Creator,
-    Json(new): Json<NewWorkspace>,
-) -> Result<Json<EstimateView>, ApiError> {
-    let owner = creator.owner(&state, Permission::Submit)?;
-    check(&new)?;
-    let document = document_of(&new);
-    validated(&state, &new.name, &document, false)?;
-
-    let Service(workspaces) = workspaces?;
-    let Service(snapshots) = snapshots?;
-    let (mut fields, is_choosy) = placing_fields(&workspaces, &owner, &new, &document)?;
-    if !is_choosy && new.region.is_none() {
-        fields["placement"]["regions"] = json!([state.region().as_str()]);
-    }
-    let task = DocumentBody::json(&fields).parse(&state)?;
-    let spending = workspaces.tasks.spending();
-
-    let mut spend = workspaces.tasks.price(&owner, SpendKind::Workspace, &task, 1).await?;
-    let mut estimate = spending.estimate(&spend).await;
-
-    // Otherwise only the offers at its creation decide where the home is.
-    let has_place = new.region.is_some() || !is_choosy;
-    if has_place && let Ok(home) = snapshots.price_volume(&owner, &home_of(&new)).await {
-        let of_home = spending.estimate(&home).await;
-        home.costs.into_iter().for_each(|cost| spend.add_cost(cost));
-
-        estimate.costs = spend.costs;
-        estimate.needs_approval |= of_home.needs_approval;
-        estimate.refusal = estimate.refusal.or(of_home.refusal);
-    }
-    Ok(Json(estimate))
 }
 
 fn define(state: &AppState, name: &str, document: Document, idle_after_s: Option<u64>) -> Result<Definition, ApiError> {
@@ -172,7 +143,7 @@ fn check_idle(spec: &WorkspaceSpec, field: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn home_of(new: &NewWorkspace) -> NewVolume {
+pub(crate) fn home_of(new: &NewWorkspace) -> NewVolume {
     let mut volume = NewVolume::new(volume_of(&new.name), new.size_bytes.unwrap_or(SIZE_BYTES));
     (volume.region, volume.pool) = (new.region.clone(), new.pool.clone());
     volume
@@ -183,7 +154,7 @@ fn has_chips(task: &Value) -> bool {
 }
 
 /// The task of a workspace that has no home yet, and whether it or its project's policy can rule out the default pool.
-fn placing_fields(
+pub(crate) fn placing_fields(
     workspaces: &Workspaces,
     owner: &Owner<'_>,
     new: &NewWorkspace,
@@ -199,18 +170,25 @@ fn placing_fields(
     Ok((task, is_choosy || must_leave))
 }
 
-/// A workspace runs where its volume is, so the volume goes to a pool that offers to run the workspace.
-async fn place_volume(
+/// A workspace runs where its volume is, so the volume goes to a pool that offers to run the workspace: that of the
+/// `quoted` offer, if there is one.
+pub(crate) async fn place_volume(
     state: &AppState,
     workspaces: &Workspaces,
     owner: &Owner<'_>,
     new: &NewWorkspace,
     document: &Document,
+    quoted: Option<&QuotedOffer>,
 ) -> Result<NewVolume, ApiError> {
     let mut volume = home_of(new);
     let (task, is_choosy) = placing_fields(workspaces, owner, new, document)?;
     let has_chips = has_chips(&task);
     if new.pool.is_some() || !is_choosy {
+        return Ok(volume);
+    }
+    if let Some(offer) = quoted {
+        volume.region = Some(offer.region.clone());
+        volume.pool = Some(offer.pool.clone());
         return Ok(volume);
     }
 
@@ -305,7 +283,7 @@ async fn change(
 /// Gives a running workspace more time. If its provider cannot extend the run, the workspace starts again at its time
 /// limit, and `restarts_for_s` says for how long.
 #[utoipa::path(post, path = "/v1/workspaces/{workspace}/extend", tag = "workspaces", request_body = ExtendWorkspace,
-    params(("workspace" = String, Path, description = "The workspace's name"),
+    params(("workspace" = String, Path, description = "The workspace's name"), QuoteQuery,
         ("Idempotency-Key" = Option<String>, Header, description = "Repeating a request with the same key returns the first result")),
     responses((status = 200, description = "The workspace", body = WorkspaceView)))]
 async fn extend(
@@ -314,6 +292,7 @@ async fn extend(
     creator: Creator,
     Path(name): Path<String>,
     headers: HeaderMap,
+    Query(query): Query<QuoteQuery>,
     Json(wanted): Json<ExtendWorkspace>,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
@@ -326,7 +305,12 @@ async fn extend(
 
     let next = validated(&state, &key.1, &row.document, row.without_chips)?;
     let request = json!([key, wanted]);
+    let terms = query.terms(quotes::extension(&owner, &key, &wanted))?;
     let extension = async {
+        if let Some(terms) = &terms {
+            terms.check(&workspaces.quote_extension(&owner, &key, &wanted).await?)?;
+        }
+
         workspaces.extend(&owner, &key, Extension::By(wanted.by_s.saturating_mul(1000)), next).await?;
         workspaces.get(&key)
     };
@@ -336,7 +320,7 @@ async fn extend(
 /// Starts a stopped workspace. For one that has been started, the idle time begins again. A lost home is first restored
 /// from its newest snapshot.
 #[utoipa::path(post, path = "/v1/workspaces/{workspace}/start", tag = "workspaces", request_body = StartWorkspace,
-    params(("workspace" = String, Path, description = "The workspace's name")),
+    params(("workspace" = String, Path, description = "The workspace's name"), QuoteQuery),
     responses((status = 200, description = "Starting or running", body = WorkspaceView)))]
 async fn start(
     State(state): State<AppState>,
@@ -344,11 +328,16 @@ async fn start(
     snapshots: Result<Service<Snapshots>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
+    Query(query): Query<QuoteQuery>,
     Json(options): Json<StartWorkspace>,
 ) -> Result<Json<WorkspaceView>, ApiError> {
     let (owner, Service(workspaces)) = (creator.owner(&state, Permission::Submit)?, workspaces?);
     let key = key_of(&owner, name);
     let task = validated(&state, &key.1, &workspaces.row(&key)?.document, options.without_chips)?;
+    if let Some(terms) = query.terms(quotes::start(&owner, &task))? {
+        terms.check(&workspaces.quote_start(&owner, &key, &task).await?)?;
+    }
+
     workspaces.start_or_recover(&snapshots?.0, &owner, &key, task, options.without_chips).await?;
     Ok(Json(workspaces.get(&key)?))
 }

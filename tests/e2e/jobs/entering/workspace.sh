@@ -28,6 +28,8 @@ causeway workspace stop lab
 fails 255 'workspace start lab' causeway ssh lab -- -F /dev/null true
 fails 5 'not running' causeway workspace open lab
 state lab stopped
+# A retry would run a copy that the workspace neither shows nor stops.
+fails 5 'workspace start lab' causeway task retry lab
 causeway workspace start lab --no-gpus
 prints 'kept 0' causeway exec lab -- sh -c 'echo $(cat ~/notes) $CAUSEWAY_CHIPS'
 fails 5 'has not stopped' causeway workspace update lab --gpus H800:2

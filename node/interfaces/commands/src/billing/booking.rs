@@ -15,6 +15,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 
+const QUOTE_ROUTE: &str = "/v1/bookings:quote";
+
 const OFFER_COLUMNS: &[Column] = &[
     column("REGION", "region", Kind::Text),
     column("POOL", "pool", Kind::Text),
@@ -274,15 +276,16 @@ pub async fn run(command: BookingCommand, context: &Context) -> Result<Exit, Cli
                 format!("book {servers} servers of {place} from {} until {} for {total}", offer.from, offer.until);
             if wanted.dry_run {
                 output.say(format!("it would {question}"));
-                spending::preview(&client, output, "bookings", &new).await;
+                match spending::request_quote(&client, QUOTE_ROUTE, &new).await {
+                    Ok(quote) => spending::preview_quote(output, &quote, &new),
+                    Err(error) => output.say(format!("the cost is not available: {error}")),
+                }
                 return Ok(Exit::Ok);
             }
 
-            if yes {
-                spending::announce(&client, output, "bookings", &new).await;
-            }
+            let route = spending::announce_and_hold(&client, output, (QUOTE_ROUTE, "/v1/bookings"), &new).await;
             confirm(&question, yes)?;
-            client.post_as::<BookingView>("/v1/bookings", &new).await?
+            client.post_as::<BookingView>(&route, &new).await?
         }
         BookingCommand::Extend { booking, length, until, max_price, yes } => {
             let known = client.get_as::<BookingView>(&path(&booking, ""), Vec::new()).await?;

@@ -1,6 +1,11 @@
 //! Shows on standard error what a request will cost, before it is made.
 
 pub mod approval;
+mod quotes;
+
+pub(crate) use quotes::{
+    accept_other_offer, announce_and_hold, announce_quote, is_offer_gone, preview_quote, quoted_path, request_quote,
+};
 
 use crate::client::Client;
 use crate::exit::CliError;
@@ -28,7 +33,7 @@ pub(crate) async fn announce_estimate(
     let estimate = fetch(client, noun, request).await.ok()?;
     if !estimate.costs.is_empty() {
         let expected = if output.is_concise() { Vec::new() } else { estimate.expected.clone() };
-        output.say(quote(&EstimateView { expected, ..estimate.clone() }, request));
+        output.say(quote_text(&EstimateView { expected, ..estimate.clone() }, request));
     }
     Some(estimate)
 }
@@ -36,7 +41,7 @@ pub(crate) async fn announce_estimate(
 /// Like [`announce`], for a dry run. It also says if there is no charge, and what would refuse the request.
 pub(crate) async fn preview(client: &Client, output: &Output, noun: &str, request: &impl Serialize) {
     match fetch(client, noun, request).await {
-        Ok(estimate) => show_quote(output, &estimate, request),
+        Ok(estimate) => show_all(output, &estimate),
         Err(error) => output.say(format!("the cost is not available: {error}")),
     }
 }
@@ -89,12 +94,6 @@ pub(crate) fn show_all(output: &Output, estimate: &EstimateView) {
     show_obstacle(output, estimate);
 }
 
-/// Like [`show_all`], for a request that may have an environment.
-pub(crate) fn show_quote(output: &Output, estimate: &EstimateView, request: &impl Serialize) {
-    output.say(quote(estimate, request));
-    show_obstacle(output, estimate);
-}
-
 fn show_obstacle(output: &Output, estimate: &EstimateView) {
     if let Some(refusal) = &estimate.refusal {
         output.say(format!("warning: it would be refused: {refusal}"));
@@ -104,7 +103,7 @@ fn show_obstacle(output: &Output, estimate: &EstimateView) {
 }
 
 /// The cost of a request, then what is expected and what recurs. Only the first line has the words "up to".
-fn quote(estimate: &EstimateView, request: &impl Serialize) -> String {
+fn quote_text(estimate: &EstimateView, request: &impl Serialize) -> String {
     if estimate.costs.is_empty() {
         return cost_text(estimate);
     }
@@ -229,7 +228,7 @@ mod tests {
         estimate.expected = vec![CostEstimate::total("CNY", 1_000_000)];
 
         assert_eq!(
-            quote(&estimate, &json!({})),
+            quote_text(&estimate, &json!({})),
             "cost: up to 1.20 CNY in total; the total is for each start, until its time limit\n\
              expected: 1.00 CNY if it runs once until its time limit, at today's rates\n\
              recurring: 3.00 CNY a day for its home, until it is deleted"
@@ -242,7 +241,7 @@ mod tests {
         estimate.expected = vec![CostEstimate::total("CNY", 1_000_000)];
 
         assert_eq!(
-            quote(&estimate, &json!({ "retry": { "on_exit": [75] } })),
+            quote_text(&estimate, &json!({ "retry": { "on_exit": [75] } })),
             "cost: up to 4.00 CNY in total\n\
              expected: 1.00 CNY if it runs once until its time limit, at today's rates; the total also covers the \
              time to stop, further attempts and any coming rise in rates"
@@ -267,10 +266,10 @@ mod tests {
         let estimate = estimate_of(SpendKind::Task, 1, costs);
         let task = json!({ "environment": "requirements.txt" });
 
-        assert!(quote(&estimate, &task).contains("including the build"));
+        assert!(quote_text(&estimate, &task).contains("including the build"));
         let of_workspace = EstimateView { kind: SpendKind::Workspace, ..estimate.clone() };
-        assert!(quote(&of_workspace, &json!({ "document": task })).contains("plus the build"));
-        assert_eq!(quote(&estimate, &json!({})), "cost: up to 1.00 CNY in total");
+        assert!(quote_text(&of_workspace, &json!({ "document": task })).contains("plus the build"));
+        assert_eq!(quote_text(&estimate, &json!({})), "cost: up to 1.00 CNY in total");
     }
 
     #[test]

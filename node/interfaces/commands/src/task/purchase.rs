@@ -28,17 +28,6 @@ pub(crate) async fn announce(client: &Client, output: &Output, id: &str) -> Opti
     Some(DurationText::from_secs(purchase.max_runtime_s))
 }
 
-/// Shows what `seconds` more of a running task cost, unless they are free.
-pub(crate) async fn announce_extension(client: &Client, output: &Output, id: &str, seconds: u64) {
-    let Ok(purchase) = client.get_as::<PurchaseView>(&format!("/v1/tasks/{id}/purchase"), Vec::new()).await else {
-        return;
-    };
-    if let Some(cost) = purchase.price.as_ref().filter(|cost| cost.hour_micro > 0) {
-        let micro = cost.hour_micro.saturating_mul(seconds).div_ceil(3600);
-        output.say(format!("cost: up to {} more", price(micro, &cost.currency)));
-    }
-}
-
 /// Shows what a task made from `plan` buys.
 pub(super) fn show_planned(output: &Output, plan: &PlanView) {
     if let Some(purchase) = &plan.purchase {

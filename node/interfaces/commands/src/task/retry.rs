@@ -5,16 +5,14 @@ use super::checkpoint::when_arrived;
 use super::failover::TaskClient;
 use super::files::check_target;
 use super::submit::{SubmitOptions, follow_submitted};
-use crate::Context;
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
 use crate::output::Output;
+use crate::{Context, spending};
 use clap::Args;
 use cpi::task::TaskDocument;
-use node_api::spending::CostEstimate;
 use node_api::tasks::TaskView;
 use node_api::tasks::checkpoint::RetryRequest;
-use node_api::tasks::quote::TaskQuoteView;
 use std::path::PathBuf;
 
 /// A task that may run longer than this should have a checkpoint.
@@ -98,14 +96,28 @@ pub(super) async fn run(context: &Context, arguments: RetryArgs) -> Result<Exit,
     (request.max_runtime, request.memory, request.storage) = (max_runtime, memory, storage);
     (request.checkpoint, request.fresh) = (at, fresh);
     let path = format!("/v1/tasks/{}/retry", encode(&id));
-    let task = when_arrived(output, || client.post_as::<TaskView>(&path, &request)).await?;
+    let quote_path = format!("{path}:quote");
+
+    // If there is no quote, the retry itself reports why.
+    let quote = when_arrived(output, || spending::request_quote(&client, &quote_path, &request)).await.ok();
+    quote.iter().for_each(|quote| spending::announce_quote(output, quote, &request));
+
+    let quoted = quote.map_or_else(|| path.clone(), |quote| spending::quoted_path(&path, &quote));
+    let task = match when_arrived(output, || client.post_as::<TaskView>(&quoted, &request)).await {
+        Err(refusal) if spending::is_offer_gone(&refusal) => {
+            spending::accept_other_offer(output, &refusal)?;
+
+            let quoted = spending::announce_and_hold(&client, output, (&quote_path, &path), &request).await;
+            client.post_as::<TaskView>(&quoted, &request).await?
+        }
+        retried => retried?,
+    };
     if task.id != id {
         let start = task.checkpoint.as_ref().map_or_else(
             || "the beginning".to_owned(),
             |saved| format!("checkpoint {}, saved at {}", saved.sequence, saved.saved_at),
         );
         output.say(format!("task {id} runs again as {}, from {start}", task.id));
-        announce_cost(&client, output, &task.id).await;
     } else if wait && !logs && folder.is_none() {
         let task = super::wait_for_end(&TaskClient::open(context, &id)?, context.limit(), false).await?;
         super::overview::print_plain(&output.refreshed(), &task)?;
@@ -119,17 +131,6 @@ pub(super) async fn run(context: &Context, arguments: RetryArgs) -> Result<Exit,
         None,
     )
     .await
-}
-
-/// Shows the quote of a task that has just been admitted again. A failure is not an error.
-async fn announce_cost(client: &crate::client::Client, output: &Output, id: &str) {
-    let Ok(quote) = client.get_as::<TaskQuoteView>(&format!("/v1/tasks/{id}/quote"), Vec::new()).await else { return };
-
-    let totals = quote.totals.iter().map(|total| CostEstimate::total(&total.currency, total.total_micro).in_words());
-    let totals: Vec<String> = totals.collect();
-    if !totals.is_empty() {
-        output.say(format!("cost: up to {}", totals.join(", or ")));
-    }
 }
 
 /// The command that continues an unsuccessful task from its checkpoint, if it has one.

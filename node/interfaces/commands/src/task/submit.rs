@@ -15,6 +15,7 @@ use cpi::task::{TaskDocument, TaskSpec};
 use cpi::units::DurationText;
 use node_api::members::MemberView;
 use node_api::problem::Code;
+use node_api::quotes::QuoteView;
 use node_api::tasks::table::{GIT_COMMIT_HEADER, NAME_SEPARATOR};
 use node_api::tasks::ticket::TICKET_HEADER;
 use node_api::tasks::{PlanView, TaskView, key_for_origin};
@@ -88,6 +89,25 @@ pub(super) struct Following {
     pub is_sweep: bool,
 }
 
+/// Query parameters; absent values are left out.
+type Parameters = Vec<(&'static str, Option<String>)>;
+
+/// `resumed` are the parameters of `--resume`. A task that is submitted at once needs no `hold`.
+async fn quote_task(
+    client: &Client,
+    output: &Output,
+    spec: &TaskDocument,
+    resumed: &[(&'static str, Option<String>)],
+    hold: bool,
+) -> Result<Reply<QuoteView>, CliError> {
+    let mut query = resumed.to_vec();
+    query.push(("hold", Some(hold.to_string())));
+
+    let extra = || Extra { query: query.clone(), ..Extra::json(spec) };
+    let request = || client.call_as(Method::POST, "/v1/tasks:quote", extra());
+    if resumed.is_empty() { request().await } else { super::checkpoint::when_arrived(output, request).await }
+}
+
 /// `task run`.
 pub(super) async fn run(context: &Context, arguments: RunArgs) -> Result<Exit, CliError> {
     let spec = read_task(&arguments.file, &arguments.work, context).await?;
@@ -117,26 +137,51 @@ pub(super) async fn submit(
         output.say(warning);
     }
     arguments.resume.warn_if_unsaved(output, &spec);
-    let mut query = arguments.resume.query(context).await?;
+    let resumed = arguments.resume.query(context).await?;
     if arguments.dry_run {
-        let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
+        let quote = quote_task(&client, output, &spec, &resumed, true).await?;
+        let plan = Reply::<PlanView>::parse(quote.json["plan"].clone())?;
         inputs.save_times(&plan.id, output);
-        spending::preview(&client, output, "tasks", &spec).await;
+        spending::preview_quote(output, &quote, &spec);
         show_plan(output, &plan, file)?;
         return Ok(Exit::Ok);
     }
 
-    let estimate = spending::announce_estimate(&client, output, "tasks", &spec).await;
-    inputs.upload(&client, output).await?;
     let key = arguments.idempotency_key.clone().unwrap_or_else(|| new_key(origin.as_ref()));
     if arguments.has_default_name {
         spec.name = format!("{}{NAME_SEPARATOR}{}", spec.name, name_suffix(&key));
     }
-    let resumes = !query.is_empty();
-    query.push(("plan", arguments.plan.clone()));
-    query.push(("up_to", estimate.and_then(|estimate| estimate.up_to())));
-    let post = || post_task(&client, &spec, &query, &key, git_commit.as_deref());
-    let posted = if resumes { super::checkpoint::when_arrived(output, post).await } else { post().await };
+
+    // A new quote would end the hold of the plan. If there is no quote, the submission reports why.
+    let quote = match arguments.plan.is_some() || output.quiet {
+        true => None,
+        false => quote_task(&client, output, &spec, &resumed, false).await.ok(),
+    };
+    let up_to = match &quote {
+        Some(quote) => {
+            spending::announce_quote(output, quote, &spec);
+            quote.estimate.up_to()
+        }
+        None => spending::announce_estimate(&client, output, "tasks", &spec).await.and_then(|it| it.up_to()),
+    };
+    inputs.upload(&client, output).await?;
+
+    let post = async |terms: Parameters| {
+        let query = [resumed.clone(), terms].concat();
+        let post = || post_task(&client, &spec, &query, &key, git_commit.as_deref());
+        if resumed.is_empty() { post().await } else { super::checkpoint::when_arrived(output, post).await }
+    };
+    let ceiling = vec![("plan", arguments.plan.clone()), ("up_to", up_to)];
+    let posted = match &quote {
+        Some(quote) => match post(vec![("quote", Some(quote.id.clone()))]).await {
+            Err(refusal) if spending::is_offer_gone(&refusal) => {
+                spending::accept_other_offer(output, &refusal)?;
+                post(ceiling).await
+            }
+            posted => posted,
+        },
+        None => post(ceiling).await,
+    };
     let task = posted.inspect_err(|error| {
         if may_be_taken(error) {
             output.say(format!(

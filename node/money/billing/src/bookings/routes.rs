@@ -13,15 +13,17 @@ use cpi::ids::{MemberId, TaskId};
 use cpi::task::ChipRequest;
 use cpi::task::job::is_booking_name;
 use futures::StreamExt as _;
-use node_api::access::Permission;
+use node_api::access::{Owner, Permission};
 use node_api::bookings::{BookingExtension, BookingOffers, BookingView, NewBooking};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, FieldError};
-use node_api::spending::{EstimateView, SpendKind};
+use node_api::quotes::{QuoteView, QuotedAction, QuotedOffer};
+use node_api::spending::{CostEstimate, EstimateView, SpendKind};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use node_mesh::CallError;
+use node_tasks::routes::QuoteQuery;
 use node_tasks::spending::Spend;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -34,6 +36,7 @@ pub(crate) fn router() -> OpenApiRouter<AppState> {
         get => AnyProject(View),
         create => AnyProject(Machines),
         booking => AnyProject(Machines),
+        quote_booking => AnyProject(Machines),
         extend => AnyProject(Machines),
         cancel => AnyProject(Machines),
     ]
@@ -101,6 +104,17 @@ fn span_of(new: &NewBooking) -> Result<(Timestamp, Timestamp), ApiError> {
     Ok((from, Timestamp(from.0 + new.duration_s * 1000)))
 }
 
+fn action_of(owner: &Owner<'_>, new: &NewBooking) -> QuotedAction {
+    QuotedAction::new(owner, "create-booking", new)
+}
+
+/// The most that a booking costs.
+fn spend_of(owner: &Owner<'_>, new: &NewBooking, (from, until): (Timestamp, Timestamp)) -> Spend {
+    let mut spend = Spend::of(owner, SpendKind::Booking, &new.name);
+    spend.commit(Commitment::hourly(&new.currency, new.price_hour_micro_max, from, until));
+    spend
+}
+
 impl Bookings {
     fn member(&self, region: &str) -> Result<MemberId, ApiError> {
         let members = self.accounts.members.load();
@@ -152,6 +166,7 @@ async fn offers(
         }
         members.retain(|member| policy.allows_provider(*member));
     }
+    bookings.negotiation.release_holds(creator.caller.user(), None).await;
     let ask = |member: MemberId| {
         let (mesh, query) = (bookings.mesh.clone(), query.clone());
         async move { (member, mesh.call(OFFERS, member, &query).await) }
@@ -227,17 +242,23 @@ async fn get(
 
 /// Buys servers. If the provider does not respond, the state is `requested` and the order is repeated until it does.
 /// Repeating the request while the booking is open returns it.
-#[utoipa::path(post, path = "/v1/bookings", tag = "bookings", request_body = NewBooking,
+#[utoipa::path(post, path = "/v1/bookings", tag = "bookings", request_body = NewBooking, params(QuoteQuery),
     responses((status = 200, description = "The booking", body = BookingView)))]
 async fn create(
     State(state): State<AppState>,
     bookings: AfterBody,
     creator: Creator,
+    Query(query): Query<QuoteQuery>,
     Json(new): Json<NewBooking>,
 ) -> Reply {
     let owner = creator.owner(&state, Permission::Machines)?;
     let span = span_of(&new)?;
     let Service(bookings) = bookings?;
+
+    // The order itself has the place and the ceiling that were quoted.
+    query.terms(action_of(&owner, &new))?;
+    bookings.negotiation.release_holds(owner.user, None).await;
+
     let (provider, has_start) = (bookings.member(&new.region)?, new.from.is_some());
     // Like a task's id, it sorts by time.
     let mut id: [u8; 16] = rand::random();
@@ -314,10 +335,56 @@ async fn booking(
     Json(new): Json<NewBooking>,
 ) -> Result<Json<EstimateView>, ApiError> {
     let owner = creator.owner(&state, Permission::Machines)?;
+    let span = span_of(&new)?;
+    let Service(bookings) = bookings?;
+
+    Ok(Json(bookings.negotiation.estimate(&spend_of(&owner, &new, span)).await))
+}
+
+/// Quotes a booking. Its ceiling is at `price_hour_micro_max`. It has no offer if the provider does not sell these servers
+/// for that time within that price.
+#[utoipa::path(post, path = "/v1/bookings:quote", tag = "quotes", request_body = NewBooking,
+    responses((status = 200, description = "The quote", body = QuoteView)))]
+async fn quote_booking(
+    State(state): State<AppState>,
+    bookings: AfterBody,
+    creator: Creator,
+    Json(new): Json<NewBooking>,
+) -> Result<Json<QuoteView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Machines)?;
     let (from, until) = span_of(&new)?;
     let Service(bookings) = bookings?;
 
-    let mut spend = Spend::of(&owner, SpendKind::Booking, &new.name);
-    spend.commit(Commitment::hourly(&new.currency, new.price_hour_micro_max, from, until));
-    Ok(Json(bookings.negotiation.estimate(&spend).await))
+    let provider = bookings.member(&new.region)?;
+    bookings.policy(owner.project)?.check_provider(provider)?;
+    bookings.negotiation.release_holds(owner.user, None).await;
+
+    let query = BookingQuery {
+        servers: new.servers,
+        from,
+        duration_ms: until.0 - from.0,
+        pseudonym: Some(bookings.negotiation.pseudonyms().name_of(owner.user).map_err(unstored)?),
+        ..BookingQuery::default()
+    };
+    // An order to a provider that does not respond is repeated, so that is no error.
+    let offers = bookings.mesh.call(OFFERS, provider, &query).await.unwrap_or_default();
+
+    let on_time = from.max(Timestamp(now().0 + 60_000));
+    let is_asked = |it: &&Booking| it.provider == provider && it.pool == new.pool && it.class == new.class;
+    let terms = offers.iter().filter(is_asked).find(|it| it.from() <= on_time).map(|it| bookings.terms(it));
+    let terms = terms.filter(|it| {
+        it.price_hour_micro <= new.price_hour_micro_max && (it.price_hour_micro == 0 || it.currency == new.currency)
+    });
+
+    let mut estimate = bookings.negotiation.estimate(&spend_of(&owner, &new, (from, until))).await;
+    estimate.expected = CostEstimate::sum(terms.iter().map(|it| CostEstimate::total(&it.currency, it.total_micro)));
+
+    let offer = terms.map(|it| QuotedOffer {
+        region: it.region,
+        pool: it.pool,
+        hour_micro: it.price_hour_micro,
+        currency: it.currency,
+        held_for_s: 0,
+    });
+    Ok(Json(QuoteView::new(action_of(&owner, &new), estimate, offer, Vec::new())))
 }

@@ -12,6 +12,7 @@ use futures::future::join_all;
 use node_api::access::Owner;
 use node_api::machines::{NewMachine, RentedMachine};
 use node_api::problem::{ApiError, Code};
+use node_api::quotes::{QuoteView, QuotedAction, QuotedOffer, RecurringCharge, RecurringKind};
 use node_api::spending::SpendKind;
 use node_api::time::now;
 use node_tasks::spending::Spend;
@@ -178,11 +179,46 @@ impl Machines {
         Err(ApiError::new(Code::Conflict, detail).hint(hint))
     }
 
+    /// Quotes the machine that [`Self::create`] would order.
+    pub(crate) async fn quote(
+        &self,
+        action: QuotedAction,
+        owner: &Owner<'_>,
+        new: &NewMachine,
+    ) -> Result<QuoteView, ApiError> {
+        let RentedMachine { region, pool, price_hour_micro, currency, .. } =
+            self.create(owner, new, None, true).await?;
+
+        let mut spend = Spend::of(owner, SpendKind::Machine, &new.name);
+        spend.rent(&currency, price_hour_micro);
+        let mut estimate = self.parts.negotiation.estimate(&spend).await;
+        estimate.expected.clone_from(&spend.costs);
+
+        let offer = QuotedOffer { region, pool, hour_micro: price_hour_micro, currency, held_for_s: 0 };
+        let recurring = RecurringCharge::of(RecurringKind::Machine, &spend.costs).into_iter().collect();
+        Ok(QuoteView::new(action, estimate, Some(offer), recurring))
+    }
+
+    /// Keeps the offers that cost no more than the quoted one, with those of its pool first.
+    fn keep_quoted(&self, offers: &mut Vec<(MemberId, Offer)>, quoted: &QuotedOffer) -> Result<(), ApiError> {
+        offers.retain(|(_, offer)| quoted.covers(&offer.price.currency, offer.price.running_micro));
+        offers.sort_by_cached_key(|(member, offer)| {
+            self.parts.members.region(*member) != quoted.region || offer.place.pool != quoted.pool
+        });
+
+        if offers.is_empty() {
+            let detail = format!("the quoted offer is gone (quoted: {}; now: only higher prices)", quoted.in_words());
+            return Err(Reason::new(ReasonCode::PlanChanged, detail).into());
+        }
+        Ok(())
+    }
+
     /// Orders a machine. If its region does not confirm the order, that is repeated in the background.
     pub(crate) async fn create(
         &self,
         owner: &Owner<'_>,
         new: &NewMachine,
+        quoted: Option<&QuotedOffer>,
         is_dry_run: bool,
     ) -> Result<RentedMachine, ApiError> {
         self.parts.negotiation.check_open()?;
@@ -192,7 +228,12 @@ impl Machines {
         let creation = Creation { image: new.image.clone(), ssh_keys, may_shrink };
 
         let query = self.query_for(owner, new).await?;
-        let offers = self.offers(self.providers(owner.project, new.region.as_deref())?, &query).await?;
+        self.parts.negotiation.release_holds(owner.user, None).await;
+
+        let mut offers = self.offers(self.providers(owner.project, new.region.as_deref())?, &query).await?;
+        if let Some(quoted) = quoted {
+            self.keep_quoted(&mut offers, quoted)?;
+        }
 
         // A hard budget in one currency rules out the offers in any other.
         let mut first_error = None;

@@ -14,7 +14,7 @@ use node_tasks::service::TaskService;
 use std::sync::Arc;
 
 impl Volumes {
-    fn id_of(&self, project: &str, name: &str) -> Result<TaskId, ApiError> {
+    fn existing_id(&self, project: &str, name: &str) -> Result<TaskId, ApiError> {
         let owned = self.find(project, name)?.filter(|owned| !owned.is_deleting);
         owned.map(|owned| owned.id).ok_or_else(|| ApiError::not_found(format!("volume {name:?} in project {project}")))
     }
@@ -31,7 +31,7 @@ pub(crate) async fn restrictions(
     Path(name): Path<String>,
 ) -> Result<Json<Restrictions>, ApiError> {
     let project = creator.owner(&state, Permission::View)?.project;
-    Ok(Json(volume_restrictions(&volumes.parts.records, volumes.id_of(project, &name)?)?))
+    Ok(Json(volume_restrictions(&volumes.parts.records, volumes.existing_id(project, &name)?)?))
 }
 
 /// Lifts restrictions from a volume that no restricted task uses. It needs the role `declassifier` or `admin`.
@@ -50,7 +50,7 @@ pub(crate) async fn declassify(
     let volumes = volumes?.0;
     let tasks = tasks?.0;
     let records = &volumes.parts.records;
-    let id = volumes.id_of(project, &name)?;
+    let id = volumes.existing_id(project, &name)?;
 
     let _lock = tasks.lock_volume_restrictions().await;
     let before = volume_restrictions(records, id)?;

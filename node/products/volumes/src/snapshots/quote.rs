@@ -119,6 +119,17 @@ impl Snapshots {
         Ok(self.offer(owner, new).await?.spend(owner, &new.name))
     }
 
+    /// Like [`Self::price_volume`], with the volume as it would be.
+    pub async fn price_and_place_volume(
+        &self,
+        owner: &Owner<'_>,
+        new: &NewVolume,
+    ) -> Result<(Spend, VolumeView), ApiError> {
+        let offer = self.offer(owner, new).await?;
+        let view = self.volumes.view(&(owner.project.to_owned(), new.name.clone()), &offer.owned);
+        Ok((offer.spend(owner, &new.name), view))
+    }
+
     /// Makes the checks of [`Self::create_volume`], and returns the volume that it would create.
     pub(crate) async fn preview_volume(&self, owner: &Owner<'_>, new: &NewVolume) -> Result<VolumeView, ApiError> {
         let offer = self.offer(owner, new).await?;

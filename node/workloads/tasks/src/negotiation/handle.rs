@@ -16,7 +16,7 @@ use consensus_core::custody::Durability;
 use consensus_core::negotiation::{
     Experience, Input, Negotiator, OriginStats, PlanRequest, PlanResult, ProviderStats, Submission,
 };
-use cpi::ids::{MemberId, TaskId};
+use cpi::ids::{MemberId, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::DEFAULT_PROJECT;
 use node_artifacts::Transfer;
@@ -134,6 +134,16 @@ impl NegotiationHandle {
         let (answer, waiting) = oneshot::channel();
         self.send(&self.work, Control::Plan(project.to_owned(), guest, Box::new(request), answer)).await?;
         waiting.await.map_err(|_| HandleError::Stopped)
+    }
+
+    /// Ends the holds of a user's plans, apart from `kept`. Call it before any request of that user which needs capacity.
+    /// If it fails, the holds expire within a minute.
+    pub async fn release_holds(&self, user: &str, kept: Option<PlanId>) {
+        let Ok(user) = self.pseudonyms.name_of(user) else { return };
+
+        if let Err(error) = self.update(move |machine, _| machine.release_holds(user, kept)).await {
+            tracing::debug!(%error, "failed to release the holds of a user's plans");
+        }
     }
 
     /// Requests cancellation of a task. Returns before the request is durable.

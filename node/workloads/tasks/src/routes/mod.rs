@@ -10,6 +10,7 @@ mod merged_logs;
 mod outputs;
 mod purchase;
 mod quotas;
+mod quotes;
 mod raise;
 mod reports;
 mod restrictions;
@@ -20,6 +21,7 @@ mod transfer;
 mod usage;
 
 pub use documents::DocumentBody;
+pub use quotes::QuoteQuery;
 pub use tasks::check_inputs;
 
 use node_http::state::AppState;
@@ -36,6 +38,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         documents::document => Task(View),
         tasks::plan => AnyProject(Submit),
         estimate::task => AnyProject(Submit),
+        quotes::quote_task => AnyProject(Submit),
         tasks::get => Task(View),
         purchase::purchase => Task(View),
         usage::task_usage => Task(View),
@@ -49,6 +52,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         restrictions::remove_policy => Region(Users),
         tasks::cancel => Task(Cancel),
         retry::retry => Task(Submit),
+        retry::quote_retry => Task(Submit),
         raise::quote => Task(View),
         raise::raise => Task(Submit),
         tasks::ticket => Task(View),

@@ -1,6 +1,7 @@
 //! `/v1/tasks`, `/v1/plans`: submit, plan, read, explain, cancel, results.
 
 use super::documents::{DocumentBody, warnings_of};
+use super::quotes::{self, QuoteQuery};
 use crate::admission::Slot;
 use crate::service::inputs::{InputArtifact, named_inputs};
 use crate::service::{NewTask, ShownTotals, TaskNotifier, TaskService};
@@ -9,6 +10,8 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
+use cpi::task::TaskDocument;
+use cpi::task::job::JobId;
 use node_api::access::{Owner, Permission, Rights};
 use node_api::page::{PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
@@ -37,6 +40,9 @@ pub fn task_id(text: &str) -> Result<TaskId, ApiError> {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub struct SubmitQuery {
+    /// The `id` of this request's quote, in place of `plan` and `up_to`. Its ceiling becomes the task's total, and a task that
+    /// would start now at a higher price than the quote's offer is refused with `plan_changed`.
+    pub quote: Option<String>,
     /// Id of a plan; the task is placed exactly as planned.
     pub plan: Option<String>,
     /// A task of the same project, from whose checkpoint the new one starts.
@@ -108,19 +114,25 @@ pub async fn submit(
     let shown = query.up_to.as_deref().map(str::parse::<ShownTotals>).transpose();
     let shown = shown.map_err(|error| ApiError::parameter("up_to", error.to_string()))?;
     let owner = owner?;
+    if query.quote.is_some() && (plan.is_some() || shown.is_some()) {
+        return Err(ApiError::parameter("quote", "cannot be combined with `plan` or `up_to`"));
+    }
+
+    let earlier = query.resume.as_deref();
+    let checkpoint = query.checkpoint.as_deref();
+    let quote = match query.quote {
+        Some(id) => QuoteQuery { quote: Some(id) }.terms(quotes::submission(&owner, &spec, earlier, checkpoint))?,
+        None => None,
+    };
+
     let Service(service) = service?;
     if !spec.job.task_inputs.is_empty() {
         creator.caller.require(Permission::Outputs, Some(owner.project))?;
     }
-    let job = match (&query.resume, query.checkpoint.as_deref()) {
-        (Some(_), _) if plan.is_some() => return Err(ApiError::parameter("resume", "cannot be combined with a plan")),
-        (Some(task), selector) => {
-            creator.caller.require(Permission::Outputs, Some(owner.project))?;
-            service.resume(owner.project, task, selector, &mut spec).await?
-        }
-        (None, Some(_)) => return Err(ApiError::parameter("checkpoint", "needs `resume`")),
-        (None, None) => None,
-    };
+    if earlier.is_some() && plan.is_some() {
+        return Err(ApiError::parameter("resume", "cannot be combined with a plan"));
+    }
+    let job = resume(&service, &creator.caller, owner.project, earlier, checkpoint, &mut spec).await?;
     service.resolve_names(owner.project, &mut spec).await?;
     let has_environment = spec.job.environment.is_some();
     let mut warnings = warnings_of(&spec);
@@ -133,7 +145,7 @@ pub async fn submit(
     }
     check_inputs(&state, &creator.caller, &spec).await?;
     let began = std::time::Instant::now();
-    let new = NewTask { job, idempotency_key: key, plan, shown, ..NewTask::of_user(&owner, spec, slot) };
+    let new = NewTask { job, idempotency_key: key, plan, shown, quote, ..NewTask::of_user(&owner, spec, slot) };
     let Submitted { mut task, created } = service.submit_task(new).await?;
     if created && let Some(observer) = state.extension::<Arc<dyn crate::observer::SubmitObserver>>() {
         let traceparent = headers.get("traceparent").and_then(|value| value.to_str().ok());
@@ -166,9 +178,43 @@ pub async fn submit(
     Ok(response)
 }
 
+/// Makes `spec` start from a checkpoint of the task `earlier`, if there is one. Returns the job that it continues.
+pub(super) async fn resume(
+    service: &Arc<TaskService>,
+    caller: &Caller,
+    project: &str,
+    earlier: Option<&str>,
+    checkpoint: Option<&str>,
+    spec: &mut TaskDocument,
+) -> Result<Option<JobId>, ApiError> {
+    match (earlier, checkpoint) {
+        (Some(task), selector) => {
+            caller.require(Permission::Outputs, Some(project))?;
+            service.resume(project, task, selector, spec).await
+        }
+        (None, Some(_)) => Err(ApiError::parameter("checkpoint", "needs `resume`")),
+        (None, None) => Ok(None),
+    }
+}
+
+/// The inputs that the caller may not read.
+pub(super) async fn hidden_inputs(
+    state: &AppState,
+    caller: &Caller,
+    spec: &TaskDocument,
+) -> Result<Vec<ContentDigest>, ApiError> {
+    let mut hidden = Vec::new();
+    for InputArtifact { digest, .. } in named_inputs(spec) {
+        if !may_read(state, caller, &digest).await? {
+            hidden.push(digest);
+        }
+    }
+    Ok(hidden)
+}
+
 /// Waits for admission. This precedes parsing, so that a refusal is cheap. A request without a valid owner takes no slot:
 /// it fails later.
-async fn admit(
+pub(super) async fn admit(
     service: &Result<Service<Arc<TaskService>>, ApiError>,
     owner: &Result<Owner<'_>, ApiError>,
 ) -> Result<Option<Slot>, ApiError> {
@@ -177,7 +223,7 @@ async fn admit(
 }
 
 /// Refuses inputs that the caller knows only by their digests, as if they were not stored.
-pub async fn check_inputs(state: &AppState, caller: &Caller, spec: &cpi::task::TaskDocument) -> Result<(), ApiError> {
+pub async fn check_inputs(state: &AppState, caller: &Caller, spec: &TaskDocument) -> Result<(), ApiError> {
     check_readable(state, caller, named_inputs(spec)).await?;
     if !spec.job.folders.is_empty() {
         let service = state.extension::<Arc<TaskService>>();
@@ -197,8 +243,8 @@ async fn check_readable(state: &AppState, caller: &Caller, inputs: Vec<InputArti
     Ok(())
 }
 
-/// Collects offers and refusals for a task without submitting it. Capacity for the best offer is held for a limited
-/// time.
+/// Collects offers and refusals for a task without submitting it. Capacity for the best offer is held for a minute,
+/// or until the same user's next plan, quote or submission.
 #[utoipa::path(post, path = "/v1/plans", tag = "tasks", request_body(content = ref("#/components/schemas/TaskSpec")),
     responses((status = 200, description = "Every offer and every refusal", body = PlanView)))]
 pub async fn plan(
@@ -209,14 +255,12 @@ pub async fn plan(
 ) -> Result<Json<PlanView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit);
     let _slot = admit(&service, &owner).await?;
-    let (mut spec, owner, mut hidden) = (body.parse(&state)?, owner?, Vec::new());
+    let mut spec = body.parse(&state)?;
+    let owner = owner?;
     let Service(service) = service?;
     service.resolve_names(owner.project, &mut spec).await?;
-    for InputArtifact { digest, .. } in named_inputs(&spec) {
-        if !may_read(&state, &creator.caller, &digest).await? {
-            hidden.push(digest);
-        }
-    }
+
+    let hidden = hidden_inputs(&state, &creator.caller, &spec).await?;
     Ok(Json(service.plan_in(owner, spec, &hidden).await?))
 }
 

@@ -4,6 +4,7 @@ use super::admit::{AdmittedTask, Candidate, Purpose, expanded};
 use super::ids::new_id;
 use super::plans::plan_view;
 use super::purchase::unplaced;
+use super::quotes::can_take_hold;
 use super::{TaskError, TaskService};
 use consensus_core::admission::Quote;
 use consensus_core::negotiation::{
@@ -12,7 +13,7 @@ use consensus_core::negotiation::{
 use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::reason::ReasonCode;
 use cpi::task::TaskDocument;
-use cpi::task::job::{CapacityKind, StartTime};
+use cpi::task::job::CapacityKind;
 use node_api::access::Owner;
 use node_api::spot::{StartView, StartsView};
 use node_api::tasks::PlanView;
@@ -22,7 +23,7 @@ use std::collections::BTreeMap;
 impl TaskService {
     /// Makes a plan that only its project can submit, and holds its best offer. `hidden` are the inputs that the caller may not
     /// read; the plan reveals neither their sizes nor which regions have them. If the project's quota has no room for
-    /// the task, the plan is not feasible and holds nothing.
+    /// the task, the plan is not feasible and holds nothing. Every plan ends the earlier holds of its user.
     pub(crate) async fn plan_in(
         &self,
         owner: Owner<'_>,
@@ -37,7 +38,7 @@ impl TaskService {
         self.make_plan(owner, spec, &[], false).await
     }
 
-    async fn make_plan(
+    pub(super) async fn make_plan(
         &self,
         owner: Owner<'_>,
         mut spec: TaskDocument,
@@ -45,6 +46,7 @@ impl TaskService {
         may_hold: bool,
     ) -> Result<PlanView, TaskError> {
         let project = owner.project;
+        self.parts.negotiation.release_holds(owner.user, None).await;
         self.pin_datasets(project, &mut spec).await?;
         self.plan_environment(project, &mut spec, hidden).await?;
 
@@ -65,7 +67,7 @@ impl TaskService {
         let quota = quota.or_else(|| self.parts.store.project_bytes().check(project).err());
         let quota = quota.or_else(|| self.check_secrets(project, &spec).err());
 
-        let hold = may_hold && quota.is_none() && spec.job.start.unwrap_or_default() == StartTime::Now;
+        let hold = may_hold && quota.is_none() && can_take_hold(&spec);
         let starts = self.compare_starts(&spec, &admitted).await?;
         let (result, purchase) = Box::pin(self.await_offers(&spec, &admitted, hold)).await?;
 

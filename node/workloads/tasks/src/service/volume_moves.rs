@@ -63,6 +63,6 @@ impl TaskService {
         }
 
         let user = Owner::parse(&self.find(id)?.record.principal).user.to_owned();
-        self.run_again(user, id, RetryRequest::default()).await.map(drop)
+        self.run_again(user, id, RetryRequest::default(), None).await.map(drop)
     }
 }

@@ -1,8 +1,10 @@
 //! The last step of admission: a task's quote, from its prices or from the totals that its owner was shown.
 
 use super::{Candidate, Purpose};
+use crate::deferred::micro_of;
 use consensus_core::admission::{Quote, TaskKind};
 use consensus_core::negotiation::{ListPrice, TaskPrice};
+use cpi::task::Budget;
 use node_api::spending::CostEstimate;
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -64,10 +66,26 @@ impl FromStr for ShownTotals {
 }
 
 impl ShownTotals {
+    pub fn of(costs: &[CostEstimate]) -> Self {
+        Self(costs.iter().take(CURRENCIES_MAX).map(|cost| (cost.currency.clone(), cost.total_micro)).collect())
+    }
+
     /// The quote of each of the `count` tasks that these totals are for.
     pub fn quote(&self, count: u64) -> Quote {
         let totals = self.0.iter().map(|(currency, micro)| (currency.clone(), micro / count.max(1)));
         Quote { totals: totals.collect(), is_priced: true }
+    }
+
+    /// Like [`Self::quote`], for the elements of an array with `budget`. A total that is the whole budget is not divided:
+    /// the budget enforces it, and each element keeps the total of its `admitted` quote.
+    pub fn element_quote(&self, count: u64, budget: &Budget, admitted: &Quote) -> Quote {
+        let mut quote = self.quote(count);
+
+        if self.0.get(&budget.currency).is_some_and(|micro| *micro >= micro_of(budget)) {
+            let total_micro = admitted.totals.get(&budget.currency).copied().unwrap_or_else(|| micro_of(budget));
+            quote.totals.insert(budget.currency.clone(), total_micro);
+        }
+        quote
     }
 }
 
@@ -83,6 +101,17 @@ mod tests {
         assert_eq!(quote.total_micro("CNY"), Some(333));
         assert_eq!(quote.total_micro("USD"), Some(0));
         assert_eq!(costs_of(&quote, 3), [CostEstimate::total("CNY", 999), CostEstimate::total("EUR", 30)]);
+    }
+
+    #[test]
+    fn a_total_that_is_the_arrays_budget_is_not_divided() {
+        let budget = Budget { amount_minor: 3_000, currency: "CNY".to_owned() };
+        let admitted = Quote { totals: [("CNY".to_owned(), 24_000_000)].into(), is_priced: true };
+
+        for (shown, element_micro) in [("CNY:30000000", 24_000_000), ("CNY:16000000", 2_000_000)] {
+            let quote = shown.parse::<ShownTotals>().unwrap().element_quote(8, &budget, &admitted);
+            assert_eq!(quote.total_micro("CNY"), Some(element_micro), "{shown}");
+        }
     }
 
     #[test]

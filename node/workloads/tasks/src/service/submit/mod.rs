@@ -27,6 +27,7 @@ use cpi::task::TaskDocument;
 use cpi::task::job::JobId;
 pub(super) use locks::SubmissionLocks;
 use node_api::access::Owner;
+use node_api::quotes::QuoteTerms;
 use node_api::tasks::Submitted;
 use node_telemetry::trace::TraceId;
 use std::sync::Arc;
@@ -45,6 +46,8 @@ pub struct NewTask {
     /// The only place where it may run.
     pub(crate) pin: Option<Pin>,
     pub(crate) shown: Option<ShownTotals>,
+    /// It takes the place of `plan` and `shown`.
+    pub(crate) quote: Option<QuoteTerms>,
     /// Whether its project's rule for approvals applies. A controller's tasks are approved with their service or
     /// workspace.
     pub(crate) needs_approval: bool,
@@ -63,6 +66,7 @@ impl NewTask {
             plan: None,
             pin: None,
             shown: None,
+            quote: None,
             needs_approval: false,
             slot: None,
         }
@@ -84,6 +88,8 @@ pub(crate) struct AcceptedTask {
     pub task: TaskId,
     /// False if an earlier submission created the task.
     created: bool,
+    /// Whether it was just created from a plan.
+    is_planned: bool,
     /// Key and plan locks, held until the caller has its response or has disconnected.
     _guards: Vec<OwnedMutexGuard<()>>,
 }
@@ -103,7 +109,6 @@ impl TaskService {
             self.check_key(key)?;
         }
 
-        let has_plan = new.plan.is_some();
         let permit = self.submissions.enter()?;
         let service = Arc::clone(self);
         let accepting = async move {
@@ -121,7 +126,7 @@ impl TaskService {
             },
         };
 
-        if accepted.created && has_plan {
+        if accepted.is_planned {
             self.await_plan(accepted.task).await?;
         }
         Ok(Submitted { task: self.get(accepted.task)?, created: accepted.created })
@@ -145,12 +150,14 @@ impl TaskService {
             guards.push(self.submissions.lock_key([row[0], row[1]]).await);
 
             if let Some(task) = self.earlier_submission(&row, &new.spec, new.job)? {
-                return Ok(AcceptedTask { task, created: false, _guards: guards });
+                return Ok(AcceptedTask { task, created: false, is_planned: false, _guards: guards });
             }
         }
 
         self.parts.negotiation.check_open().map_err(TaskError::Refused)?;
         self.check_storage(owner.project)?;
+        self.apply_quote(owner, &mut new).await?;
+        let is_planned = new.plan.is_some();
 
         // A deferred task is recognised again by its document as it was submitted.
         let has_environment = new.spec.job.environment.is_some();
@@ -160,7 +167,7 @@ impl TaskService {
         self.pin_datasets(owner.project, &mut new.spec).await?;
         let _waiter = if has_environment { Some(self.build_waiters_lock.read().await) } else { None };
         let key = new.idempotency_key.as_deref();
-        let new_build = self.provide_environment(&principal, key, &mut new.spec, new.plan.is_some()).await?;
+        let new_build = self.provide_environment(&principal, key, &mut new.spec, is_planned).await?;
 
         let task = if is_deferred(&new.spec) {
             let task = self.defer(new, ContentDigest::of(&as_submitted)).await?;
@@ -173,7 +180,7 @@ impl TaskService {
         } else {
             self.start(new, &mut guards).await?
         };
-        Ok(AcceptedTask { task, created: true, _guards: guards })
+        Ok(AcceptedTask { task, created: true, is_planned, _guards: guards })
     }
 
     /// Refuses a task if the disk or its project's quota may have no space for its records or results.
@@ -196,7 +203,10 @@ impl TaskService {
         let (spend_kind, count) = count_of(&new.spec);
 
         if let Some(shown) = &new.shown {
-            *quote = shown.quote(count);
+            *quote = match new.spec.budget.as_ref().filter(|_| new.spec.job.array.is_some()) {
+                Some(budget) => shown.element_quote(count, budget, quote),
+                None => shown.quote(count),
+            };
         } else if let Some(offered) = new.plan.and_then(|plan| self.plans.offered_quote(plan)) {
             // The offer knows what a catalogue may not show.
             quote.raise_to(offered);
