@@ -290,6 +290,7 @@ pub fn run() -> anyhow::Result<bool> {
             for scenario in crate::standby::ALL {
                 println!("{:<34} {:<8} {}", scenario.name, "standby", scenario.about);
             }
+            println!("{:<34} {:<8} {}", crate::grants::NAME, "grants", crate::grants::ABOUT);
             Ok(true)
         }
         Verb::Mishaps { seed } => {

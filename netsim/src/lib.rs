@@ -27,6 +27,7 @@ mod faults;
 mod goodput;
 mod gossip;
 mod governance;
+pub mod grants;
 pub mod html;
 pub mod input;
 pub mod invariants;

@@ -29,7 +29,7 @@ pub fn has_room(nodes: &[Node], need: &Need, preferences: &Preferences) -> bool 
                             let affordable = preferences.budget.as_ref().is_none_or(|budget| {
                                 // Simulated tasks have the default grace period.
                                 let cost = u128::from(price_of(micro, RunTime::by_default(need).total_ms()));
-                                budget.currency == spec.price.currency
+                                (cost == 0 || budget.currency == spec.price.currency)
                                     && cost <= u128::from(budget.amount_minor) * 10_000
                             });
                             affordable && capacity.would_take(pool as u16, class as u16, &quantity).is_some()

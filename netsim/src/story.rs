@@ -6,6 +6,7 @@ use crate::bug::Bug;
 use crate::catalogue::{self, Act, Scenario, What};
 use crate::charges::BillingBug;
 use crate::credit;
+use crate::grants;
 use crate::invariants::Fact;
 use crate::node::{Misbehaviour, Node};
 use crate::registry;
@@ -39,9 +40,9 @@ pub enum ScenarioError {
     },
 }
 
-/// The names of the catalogue and credit scenarios.
+/// The names of all scenarios but the random ones.
 pub fn names() -> Vec<String> {
-    let coded = credit::ALL.map(|s| s.name).into_iter().chain(standby::ALL.map(|s| s.name));
+    let coded = credit::ALL.map(|s| s.name).into_iter().chain(standby::ALL.map(|s| s.name)).chain([grants::NAME]);
     catalogue::all().into_iter().map(|s| s.name).chain(coded.map(str::to_owned)).collect()
 }
 
@@ -60,6 +61,9 @@ pub fn live_named(name: &str, seed: u64, lines: bool) -> Result<Lived, ScenarioE
     }
     if let Some(scenario) = standby::ALL.iter().find(|scenario| scenario.name == name) {
         return Ok(scenario.live(seed, None, lines));
+    }
+    if name == grants::NAME {
+        return Ok(grants::live(seed, None, lines));
     }
     let Some(found) = catalogue::find(name) else {
         let nearest = names().into_iter().max_by_key(|s| common(s, name)).unwrap_or_default();

@@ -10,6 +10,7 @@ mod custody;
 mod distance;
 mod facts;
 mod fair_share;
+mod grants;
 mod invariants;
 mod links;
 mod mishaps;

@@ -311,6 +311,9 @@ pub struct Renewed {
     pub superseded: Vec<Attempt>,
     /// Runs of tasks that the sender stores but does not hold. They are neither renewed nor stopped.
     pub unanswered: Vec<Attempt>,
+    /// Renewed runs whose money ends before their time limit, each with how much longer it may work, in ms.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub funded: Vec<(Attempt, u64)>,
 }
 
 /// Maximum length of a name or code, in bytes.
@@ -463,7 +466,7 @@ impl Message {
             }
             Self::Gone(_, why) => reason(why),
             Self::Renew(m) => m.runs.len() <= RENEW_ITEMS_MAX,
-            Self::Renewed(m) => m.superseded.len() + m.unanswered.len() <= RENEW_ITEMS_MAX,
+            Self::Renewed(m) => m.superseded.len() + m.unanswered.len() + m.funded.len() <= RENEW_ITEMS_MAX,
             Self::Seek(_, contents) => contents.len() <= CONTENTS_MAX,
             Self::Has(_, contents) => contents.len() <= CONTENTS_MAX,
             Self::Progress(_, Progress::Activity { text, .. }) => text.len() <= 4 * DETAIL_CHARS_MAX,

@@ -68,6 +68,8 @@ impl Origin {
         }
         task.custody.facts_mut().lease_placement.clone_from(&accepted.placement);
         task.begin_quoted(&accepted.currency, accepted.price_hour_micro, charging.as_ref());
+        let egress_micro = charging.as_ref().map_or(0, |terms| task.declared_egress_micro(terms));
+        self.grants.grant_bound(now.wall, self.me, task, egress_micro);
         task.begin_charged(charging);
         task.begin_spot(accepted.spot);
         task.release_servers(out);

@@ -58,7 +58,7 @@ impl Task {
     }
 
     /// What the quote leaves for another run. It is unlimited if the task's own budget is the lower limit.
-    fn quote_left_micro(&self, currency: &str) -> u64 {
+    pub(super) fn quote_left_micro(&self, currency: &str) -> u64 {
         let Some(ceiling) = &self.ceiling else { return u64::MAX };
         if ceiling.yields_to(self.wishes.budget.as_ref()) {
             return u64::MAX;

@@ -95,9 +95,13 @@ impl Origin {
         }
     }
 
-    fn note_stored_checkpoint(&mut self, run: Attempt, checkpoint: CheckpointMark, out: &mut Outbox) {
+    fn note_stored_checkpoint(&mut self, now: Now, run: Attempt, checkpoint: CheckpointMark, out: &mut Outbox) {
         let Some(task) = self.tasks.get_mut(&run.task) else { return };
         let is_new = task.change_charged(run.fence, |charged| charged.note_checkpoint(checkpoint));
+        if is_new && task.bound().is_some_and(|bound| bound.fence == run.fence) {
+            task.save_granted(now.wall);
+        }
+
         let is_first = task.note_saved(run.fence);
         let has_progressed = task.note_progress(run.fence, checkpoint.at);
         // Otherwise the task's next write includes it.
@@ -129,6 +133,7 @@ impl Task {
 
     /// Records how a run ended, unless that is already known. The caller persists the task.
     pub(super) fn end_charged(&mut self, now: Now, fence: Fence, ending: RunEnding) {
+        self.end_granted(now.wall, ending);
         self.change_charged(fence, |charged| charged.end = charged.end.or(Some((now.wall, ending))));
     }
 
@@ -147,7 +152,7 @@ impl Task {
 impl Negotiator {
     /// Records with a held task that a custodian stores a checkpoint of `run`. Drain the actions afterwards.
     pub fn note_stored_checkpoint(&mut self, now: Now, run: Attempt, checkpoint: CheckpointMark) {
-        self.origin.note_stored_checkpoint(run, checkpoint, &mut self.out);
+        self.origin.note_stored_checkpoint(now, run, checkpoint, &mut self.out);
         self.settle(now);
     }
 

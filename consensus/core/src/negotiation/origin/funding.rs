@@ -47,7 +47,9 @@ impl Payer<'_> {
     pub fn refusal(&self, currency: &str, price_hour_micro: u64) -> Option<Reason> {
         let over_budget = || {
             let most = price_of(price_hour_micro, self.time.total_ms()).saturating_add(self.egress_micro);
-            let budget = self.budget?;
+
+            // A free pool fits a budget in any currency.
+            let budget = self.budget.filter(|_| most > 0)?;
             let other = (budget.currency != currency).then(|| format!("; the budget is in {}", budget.currency));
             (other.is_some() || most > budget.amount_minor.saturating_mul(10_000)).then(|| {
                 let (most, other) = (amount_in_words(most, currency), other.unwrap_or_default());
@@ -139,12 +141,12 @@ impl Origin {
         let task = self.tasks.get_mut(&id).filter(|task| task.booking().is_none())?;
 
         let payer = task.payer(&self.projects.all[task.charge.project]);
-        if payer.is_limited() {
-            let best =
-                ranking.candidates.first().and_then(|best| payer.shortage(&best.currency, best.price_hour_micro));
-            keep_payable((&self.directory, &task.need, task.features), ranking, |currency, price| {
-                payer.shortage(currency, price)
-            });
+        if payer.is_limited() || self.grants.may_limit(self.me, task) {
+            let shortage = |currency: &str, price: u64| {
+                payer.shortage(currency, price).or_else(|| self.grants.shortage(self.me, task, currency, price, 0))
+            };
+            let best = ranking.candidates.first().and_then(|best| shortage(&best.currency, best.price_hour_micro));
+            keep_payable((&self.directory, &task.need, task.features), ranking, shortage);
             if ranking.candidates.is_empty() {
                 return Some(best.unwrap_or_else(|| ReasonCode::BudgetExceeded.into()));
             }
@@ -181,7 +183,8 @@ impl Origin {
         let payer = Payer { egress_micro, ..task.payer(project) };
         let needed = payer.needed(price);
         let for_egress = || payer.refusal(&accepted.currency, price).filter(|_| egress_micro > 0);
-        let over_budget = payer.shortage(&accepted.currency, price).or_else(for_egress);
+        let ungranted = || self.grants.shortage(self.me, task, &accepted.currency, price, egress_micro);
+        let over_budget = payer.shortage(&accepted.currency, price).or_else(for_egress).or_else(ungranted);
         let Some(reason) = over_budget.or_else(|| task.quote_objection(&accepted.currency, price, terms)) else {
             if let Some(left) = project.funds.get_mut(accepted.currency.as_str()) {
                 *left -= needed;

@@ -80,6 +80,11 @@ impl Projects {
         })
     }
 
+    /// This origin's open tasks that it does not hold, each with its project.
+    pub fn away(&self) -> impl Iterator<Item = (TaskId, ProjectId)> {
+        self.away.iter().map(|(id, (charge, _))| (*id, charge.project))
+    }
+
     /// The number of tasks that a quota holds back.
     pub fn held(&self) -> usize {
         self.all.iter().flat_map(|project| project.held.values()).map(BTreeSet::len).sum()

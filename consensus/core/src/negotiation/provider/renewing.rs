@@ -10,7 +10,7 @@ use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::LeasePhase;
 use consensus_base::time::{Monotonic, Now};
 use cpi::ids::MemberId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A late reply is accepted while it can extend a lease, and always if it is to one of this many latest requests.
 const ROUNDS_KEPT: usize = 4;
@@ -32,6 +32,7 @@ impl Provider {
 
         let superseded: BTreeSet<Attempt> = renewed.superseded.into_iter().collect();
         let unanswered: BTreeSet<Attempt> = renewed.unanswered.into_iter().collect();
+        let funded: BTreeMap<Attempt, u64> = renewed.funded.into_iter().collect();
         let until = sent.plus_ms(self.config.lease_ttl_ms);
         let mut alive = Vec::new();
         for attempt in runs.into_iter().filter(|attempt| !unanswered.contains(attempt)) {
@@ -63,6 +64,8 @@ impl Provider {
             {
                 out.send(from, Message::Progress(attempt, Progress::Started { since_ms: now.mono.since_ms(began) }));
             }
+
+            self.fund(now, from, attempt, funded.get(&attempt).copied(), out);
         }
         if !alive.is_empty() && until > now.mono {
             out.run(RunOrder::Renew { runs: alive, until });

@@ -308,7 +308,7 @@ fn late_reply_from_a_previous_holder_is_ignored() {
     provider.handle(now, Input::Message { from: adopter, message: adopt(2, adopter) });
     while provider.poll_action().is_some() {}
     // The origin was partitioned, considers the run lost, and replies to the earlier request.
-    let renewed = Renewed { round, superseded: vec![attempt], unanswered: Vec::new() };
+    let renewed = Renewed { round, superseded: vec![attempt], unanswered: Vec::new(), funded: Vec::new() };
     provider.handle(now, Input::Message { from: origin, message: Message::Renewed(renewed) });
     while let Some(action) = provider.poll_action() {
         assert!(!matches!(action, Action::Run { .. }), "{action:?}");

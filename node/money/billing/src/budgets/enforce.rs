@@ -12,6 +12,7 @@ use consensus_billing::estimate::{Activity, RunCost};
 use consensus_billing::money::{MICRO_MAX, Money, decimal};
 use consensus_billing::prepaid::Holder;
 use consensus_billing::spending::Spending;
+use consensus_core::negotiation::grant::HardLimit;
 use consensus_core::negotiation::{Allowance, BUDGET_PRINCIPAL, Funds, Input, Negotiator};
 use cpi::ids::TaskId;
 use node_alerts::{Fault, NewAlert};
@@ -73,6 +74,17 @@ struct Limit {
 }
 
 impl Limit {
+    /// What the project's tasks share, if it is hard.
+    fn for_grants(&self) -> Option<HardLimit> {
+        self.budget.is_hard.then(|| HardLimit {
+            title: self.title.clone(),
+            project: self.budget.project.clone(),
+            array: None,
+            currency: self.budget.limit.currency().to_string(),
+            left_micro: self.left_micro,
+        })
+    }
+
     /// Warns a project a day before its storage and machines exceed a hard limit, and for as long as they do.
     fn uncovered_rent(&self, snapshot: &Snapshot) -> Option<Fault> {
         let Budget { project, limit, is_hard, .. } = &self.budget;
@@ -260,7 +272,9 @@ impl Budgets {
             || !stored.budgets.is_empty()
             || !stored.prepaid.keys().is_empty();
         drop(stored);
-        has_stored || self.negotiation.inspect(Negotiator::holds_budgeted_task).await.unwrap_or(true)
+        has_stored
+            || self.has_budgeted_array().await
+            || self.negotiation.inspect(Negotiator::holds_budgeted_task).await.unwrap_or(true)
     }
 
     pub(super) async fn check(&self) {
@@ -337,6 +351,7 @@ impl Budgets {
         self.allow(stored, allowances).await?;
         self.cancel(stopped).await?;
         self.cancel(self.check_ceilings(stored, snapshot).await?).await?;
+        self.update_grants(stored, snapshot, limits.iter().filter_map(Limit::for_grants).collect()).await?;
         for (project, currency) in uncovered.difference(&stored.uncovered) {
             self.alerts.raise(currency_alert(project, currency));
         }

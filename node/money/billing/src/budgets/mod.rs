@@ -1,9 +1,12 @@
 //! The budget service: stores projects' budgets and reports their use. `enforce` acts on them and on the
-//! `prepaid` accounts, `ceilings` on tasks' quotes, and `reserve` admits new commitments. All of them read the figure in `committed`.
+//! `prepaid` accounts, `ceilings` on tasks' quotes, `arrays` counts arrays' budgets, `grants` passes the limits on to the tasks,
+//! and `reserve` admits new commitments. All of them read the figure in `committed`.
 
+mod arrays;
 mod ceilings;
 mod committed;
 mod enforce;
+mod grants;
 pub(crate) mod prepaid;
 mod reserve;
 pub(crate) mod routes;
