@@ -360,6 +360,12 @@ impl<S: Store> Metering<'_, S> {
         let applies = operation.adapter == order.adapter
             && operation.verb.is_of_capacity() == order.ttl_ms.is_some()
             && operation.begun >= order.requested_at;
+
+        // A release cannot fail, so the charge ends when it is requested.
+        if applies && *stage == Stage::Active && operation.verb == Verb::Release && operation.ended.is_none() {
+            return self.end(operation.begun);
+        }
+
         let Some(ended) = operation.ended.filter(|_| applies) else { return Ok(()) };
         match (*stage, operation.verb, operation.phase == OperationPhase::Done) {
             (Stage::Ordered, Verb::Provision | Verb::Reserve, false) => self.allocation.stage = Stage::Ended,

@@ -1,4 +1,5 @@
-//! Silence never deletes a machine: it outlasts a partition, and the loss of its owner's records.
+//! Silence never deletes a machine: it outlasts a partition, and the loss of its owner's records. A refusal never undoes
+//! a deletion.
 
 use super::{Federation, ORIGIN, PROVIDER, delete, id_of, request};
 use crate::durability::backup::{back_up, lose, restore, start};
@@ -64,4 +65,31 @@ async fn a_machine_outlasts_a_partition_and_a_restore_and_a_deletion_counts_from
     federation.wait_until_gone(&owner, &kept).await;
     assert!(federation.platform.machines().is_empty());
     federation.signed_receipts(&kept).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_deletion_ends_the_rent_alerts_the_provider_and_is_repeated() {
+    let federation = Federation::start().await;
+    let id = id_of(&federation.create(request("box")).await);
+    let origin = federation.origin();
+
+    federation.platform.refuse_deletions(true);
+    delete(&origin, "box").await;
+    let acknowledged_at = Timestamp::now();
+
+    let has_alert = |page: &Value| items(page).iter().any(|alert| alert["kind"] == "machine_not_released");
+    federation.ring.wait_for(PROVIDER, "/v1/alerts", has_alert).await;
+    let machine = origin.get("/v1/machines/box", vec![]).await.unwrap();
+    assert_eq!(machine["state"], "deleting", "{machine}");
+
+    federation.platform.refuse_deletions(false);
+    federation.wait_until_gone(&origin, "box").await;
+    assert!(federation.platform.machines().is_empty());
+    for receipt in federation.signed_receipts(&id).await {
+        let until: Timestamp = receipt["metered"]["until"].as_str().unwrap().parse().unwrap();
+        assert!(
+            until <= acknowledged_at + jiff::SignedDuration::from_secs(1),
+            "deleted by {acknowledged_at}: {receipt}"
+        );
+    }
 }

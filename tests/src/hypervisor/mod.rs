@@ -39,6 +39,7 @@ struct State {
     machines: BTreeMap<String, VirtualMachine>,
     /// The addresses of new machines.
     addresses: Vec<String>,
+    refuses_deletions: bool,
 }
 
 /// The running platform. Dropping it closes its port.
@@ -89,6 +90,11 @@ impl Hypervisor {
         lock(&self.state).addresses = vec![address.to_owned()];
     }
 
+    /// Answers every deletion with 403, as while a role is being changed.
+    pub fn refuse_deletions(&self, refuses: bool) {
+        lock(&self.state).refuses_deletions = refuses;
+    }
+
     /// Deletes a machine as the platform's administrator would, unknown to the node.
     pub fn destroy(&self, id: &str) {
         lock(&self.state).machines.remove(id);
@@ -123,9 +129,14 @@ async fn serve_request(stream: TcpStream, state: Arc<Mutex<State>>) -> io::Resul
     let method = words.next().unwrap_or_default();
     let path = words.next().unwrap_or_default();
     let body = serde_json::from_slice(&body).unwrap_or_default();
-    let response = lock(&state).respond(method, path, &body);
+    let is_refused = method == "DELETE" && lock(&state).refuses_deletions;
+    let response = if is_refused { None } else { lock(&state).respond(method, path, &body) };
 
-    let status = if response.is_some() { "200 OK" } else { "404 Not Found" };
+    let status = match response {
+        Some(_) => "200 OK",
+        None if is_refused => "403 Forbidden",
+        None => "404 Not Found",
+    };
     let text = response.unwrap_or_else(|| json!({})).to_string();
     let headers = format!("content-type: application/json\r\ncontent-length: {}\r\nconnection: close", text.len());
     stream.write_all(format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{text}").as_bytes()).await

@@ -179,6 +179,18 @@ fn a_release_that_cannot_have_reached_the_machine_does_not_end_its_meter() {
 }
 
 #[test]
+fn a_machine_is_free_while_its_platform_refuses_to_release_it() {
+    let mut site = Site::machine(0);
+    site.poll_after(4_000, ObservedState::Ready);
+
+    let release = site.record(Verb::Release, ObservedState::Ready, 1);
+    site.store(Event::Operation(Arc::new(OperationRecord { phase: OperationPhase::Working, ended: None, ..release })));
+    site.poll_after(8_000, ObservedState::Ready);
+    site.poll_after(8_000, ObservedState::Ready);
+    assert_eq!(site.periods(), [(1, 4_000)]);
+}
+
+#[test]
 fn a_reservation_is_charged_until_it_expires_or_is_given_up() {
     for (after_ms, is_given_up, charged_ms) in
         [(7_000, true, 7_000), (900_000, true, 600_000), (900_000, false, 600_000)]

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 const RELEASED_KEPT: usize = 10_000;
 /// Number of observations without a change after which the call is repeated.
 const POLLS_BEFORE_RETRY: u32 = 3;
+/// A release that takes longer than this is reported, in ms.
+const RELEASE_OVERDUE_MS: u64 = 900_000;
 
 /// Identifies a call or status query. Only the response to an operation's newest request is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -24,7 +26,7 @@ pub struct OperationConfig {
     pub wait_ms_max: u64,
     /// Timeout for a call or query, in ms. Must exceed the time within which a call can still take effect.
     pub lost_ms: u64,
-    /// Time after which an unfinished operation fails, in ms. Releases never time out.
+    /// Time after which an unfinished operation fails, in ms. A release never fails.
     pub limit_ms: u64,
     /// Maximum number of open operations.
     pub open_max: usize,
@@ -66,6 +68,17 @@ pub enum Action {
     Refuse(TaskId, Reason),
 }
 
+/// An open release that needs the operator, because its platform refuses it or it is overdue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StuckRelease {
+    /// The machine's tag.
+    pub resource: TaskId,
+    /// The name of the backend's adapter.
+    pub adapter: String,
+    /// The platform's latest error, unless it has accepted a call since.
+    pub refusal: Option<Reason>,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Waiting for an earlier operation on the same resource, or not yet on disk.
@@ -87,6 +100,8 @@ struct Op {
     wait_ms: u64,
     polls: u32,
     until: Monotonic,
+    /// From when a release is reported as stuck.
+    overdue_at: Monotonic,
     refusal: Option<Reason>,
     /// Restored after a restart, so check the effect of an earlier call first.
     restored: bool,
@@ -140,7 +155,9 @@ impl Operations {
                 continue;
             }
             self.queues.entry(record.resource).or_default().push_back(record.id);
-            let op = self.op(now, record, true);
+            let age_ms = now.wall.0.saturating_sub(record.begun.0);
+            let overdue_at = now.mono.plus_ms(RELEASE_OVERDUE_MS.saturating_sub(age_ms));
+            let op = Op { overdue_at, ..self.op(now, record, true) };
             self.ops.insert(op.record.id, op);
         }
         let heads: Vec<TaskId> = self.queues.values().filter_map(|queue| queue.front().copied()).collect();
@@ -157,6 +174,7 @@ impl Operations {
             wait_ms: self.config.wait_ms_min,
             polls: 0,
             until: now.mono.plus_ms(self.config.limit_ms),
+            overdue_at: now.mono.plus_ms(RELEASE_OVERDUE_MS),
             refusal: None,
             restored,
         }
@@ -165,6 +183,19 @@ impl Operations {
     /// The unfinished operations.
     pub fn open(&self) -> impl Iterator<Item = &OperationRecord> {
         self.ops.values().map(|op| &op.record)
+    }
+
+    /// The open releases that their platforms refuse, or that are overdue.
+    pub fn stuck_releases(&self, now: Now) -> Vec<StuckRelease> {
+        let releases = self.ops.values().filter(|op| op.record.verb == Verb::Release && op.step != Step::Ending);
+        let stuck = releases.filter(|op| op.refusal.is_some() || op.overdue_at <= now.mono);
+
+        let describe = |op: &Op| StuckRelease {
+            resource: op.record.resource,
+            adapter: op.record.adapter.clone(),
+            refusal: op.refusal.clone(),
+        };
+        stuck.map(describe).collect()
     }
 
     /// Returns the next action for the driver.
@@ -189,10 +220,16 @@ impl Operations {
                         op.record.sight = Some(observation);
                         self.end(now, id, OperationPhase::Done);
                     }
-                    Ok(observation) => self.judge(now, id, Some(observation)),
+                    Ok(observation) => {
+                        if op.record.verb == Verb::Release {
+                            op.refusal = None;
+                        }
+                        self.judge(now, id, Some(observation));
+                    }
                     Err((false, reason)) if op.record.verb == Verb::Release && reason.code == ReasonCode::RunLost => {
                         self.end(now, id, OperationPhase::Done);
                     }
+                    Err((_, reason)) if op.record.verb == Verb::Release => self.repeat_release(now, id, reason),
                     Err((false, reason)) => self.end(now, id, OperationPhase::Failed(reason)),
                     // Fail immediately: the caller can try elsewhere, and an `Unreserve` must not queue behind retries.
                     Err((true, reason))
@@ -212,6 +249,7 @@ impl Operations {
                 let Some(op) = self.ops.get_mut(&id).filter(|op| op.step == Step::Polling(request_id)) else { return };
                 match response {
                     Ok(observation) => self.judge(now, id, observation),
+                    Err((_, reason)) if op.record.verb == Verb::Release => self.repeat_release(now, id, reason),
                     Err((false, reason)) => self.end(now, id, OperationPhase::Failed(reason)),
                     Err((true, reason)) => {
                         op.refusal = Some(reason);
@@ -323,6 +361,13 @@ impl Operations {
         let at = now.mono.plus_ms(op.wait_ms);
         op.wait_ms = (op.wait_ms * 2).min(self.config.wait_ms_max);
         self.arm(id, at);
+    }
+
+    /// A release cannot fail. Whatever the error, the platform may still have the machine, so the call is repeated.
+    fn repeat_release(&mut self, now: Now, id: TaskId, refusal: Reason) {
+        let Some(op) = self.ops.get_mut(&id) else { return };
+        op.refusal = Some(refusal);
+        self.rest(now, id, true);
     }
 
     fn arm(&mut self, id: TaskId, at: Monotonic) {

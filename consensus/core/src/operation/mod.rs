@@ -7,11 +7,13 @@
 //! call, the resource is looked up by its tag before the call is repeated. Capacity reservations use the same records,
 //! but their calls are repeated without a lookup. The state machine is sans-IO: a driver performs the writes, calls and
 //! queries.
+//!
+//! A release cannot fail: it stays open, and is repeated, until the platform no longer has the machine.
 
 mod machine;
 mod record;
 
-pub use machine::{Action, Input, OperationConfig, Operations, QuestionId};
+pub use machine::{Action, Input, OperationConfig, Operations, QuestionId, StuckRelease};
 pub use record::{Observation, ObservedState, OperationPhase, OperationRecord, Verb};
 
 #[cfg(test)]

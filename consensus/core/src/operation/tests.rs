@@ -523,3 +523,55 @@ fn a_resize_ends_with_a_final_refusal_but_not_with_a_smaller_machine() {
         assert_eq!(world.disk[&id(1)].phase, expected);
     }
 }
+
+/// A world whose only machine is ready, and whose release has just been sent.
+fn releasing() -> World {
+    let mut world = World::new(false);
+    world.begin(1, 0, Verb::Provision);
+    world.come_to_rest();
+    world.begin(2, 0, Verb::Release);
+    world
+}
+
+#[test]
+fn a_refused_release_is_reported_and_repeated_until_the_machine_is_gone() {
+    let refusal = cpi::reason::Reason::new(ReasonCode::NotPermitted, "403");
+    let mut world = releasing();
+    assert_eq!(world.machine.stuck_releases(world.now()), []);
+
+    // The first call is lost, so that a status query is refused too.
+    world.calls.clear();
+    world.wait(LOST_MS);
+    for round in 0..20 {
+        let call = world.calls.pop().expect("the platform is asked again");
+        assert_eq!(call.is_poll, round == 0);
+        world.feed(match call.is_poll {
+            true => Input::Looked(call.record.id, call.request_id, Err((false, refusal.clone()))),
+            false => Input::Called(call.record.id, call.request_id, Err((false, refusal.clone()))),
+        });
+        world.sync();
+        world.wait(LOST_MS / 2);
+    }
+
+    let stuck = StuckRelease { resource: id(0), adapter: "p".to_owned(), refusal: Some(refusal) };
+    assert_eq!(world.machine.stuck_releases(world.now()), [stuck]);
+    assert_eq!(world.disk[&id(2)].phase, OperationPhase::Working);
+
+    world.come_to_rest();
+    world.check();
+    assert_eq!(world.machine.stuck_releases(world.now()), []);
+}
+
+#[test]
+fn a_silent_release_is_overdue_after_a_quarter_of_an_hour_whatever_restarts() {
+    let mut world = releasing();
+    world.calls.clear();
+    world.wait(899_000);
+    world.calls.clear();
+    world.crash();
+    assert_eq!(world.machine.stuck_releases(world.now()), []);
+
+    world.wait(1_000);
+    let stuck = StuckRelease { resource: id(0), adapter: "p".to_owned(), refusal: None };
+    assert_eq!(world.machine.stuck_releases(world.now()), [stuck]);
+}

@@ -3,8 +3,8 @@
 //!
 //! Sans-IO. After each input, call [`Schedule::poll_action`] until it returns `None`. The driver derives an element's task
 //! id from its position and round. After a crash it can therefore look up which tasks exist, so no element is created
-//! twice, and the [`Snapshot`] need not be written for each element. It must be written after `cancel` and `retry`,
-//! before any action that follows them.
+//! twice, and the [`Snapshot`] need not be written for each element. It must be written after `cancel`, `retry` and the
+//! end of a withdrawn element, before any action that follows them.
 
 #[cfg(test)]
 mod tests;
@@ -78,6 +78,10 @@ pub struct Schedule {
     /// The latest temporary failure, until an action succeeds.
     obstacle: Option<Reason>,
     is_paused: bool,
+    /// Why no element may start for now.
+    suspension: Option<Reason>,
+    /// Queued elements whose task is being cancelled because of a suspension. Each then gets another round.
+    withdrawn: BTreeSet<u32>,
     counts: BTreeMap<TaskState, u32>,
     /// Once this many elements have failed, no more are started.
     failures_max: u32,
@@ -113,6 +117,8 @@ impl Schedule {
             is_preparing: false,
             obstacle: None,
             is_paused: false,
+            suspension: None,
+            withdrawn: BTreeSet::new(),
             counts,
             failures_max: u32::MAX,
             runs: Vec::new(),
@@ -175,10 +181,53 @@ impl Schedule {
     fn apply_failure_limit(&mut self) {
         if self.has_too_many_failures() {
             self.end_waiting(TaskState::Cancelled);
-            let is_queued = |at: &u32| matches!(self.element(*at).state, TaskState::Pending | TaskState::Placing);
-            let queued: Vec<u32> = self.live().filter(is_queued).collect();
+            self.to_cancel.extend(self.queued());
+        }
+    }
+
+    /// The positions of the elements whose task is not placed yet.
+    fn queued(&self) -> Vec<u32> {
+        let is_queued = |at: &u32| matches!(self.element(*at).state, TaskState::Pending | TaskState::Placing);
+        self.live().filter(is_queued).collect()
+    }
+
+    /// Starts no element until this is called with `None`. Queued elements are withdrawn, and the others run to their
+    /// end. A suspension is not part of the snapshot, so repeat the call periodically.
+    pub fn suspend(&mut self, reason: Option<Reason>) {
+        self.suspension = reason;
+        if self.is_suspended() {
+            let queued = self.queued();
+            self.withdrawn.extend(&queued);
             self.to_cancel.extend(queued);
         }
+    }
+
+    /// Whether it is suspended.
+    pub fn is_suspended(&self) -> bool {
+        self.suspension.is_some()
+    }
+
+    /// Whether the task of this element is being cancelled because of a suspension.
+    pub fn is_withdrawn(&self, position: u32) -> bool {
+        self.withdrawn.contains(&position)
+    }
+
+    /// Ends the elements that wait, because the array's budget is used up. Does nothing while an element is placed,
+    /// whose run may yet turn out to be free.
+    pub fn stop_unpaid(&mut self, detail: &str) {
+        if !self.state().is_ended() && self.queued().len() == self.live.len() {
+            self.stop(Reason::new(ReasonCode::BudgetExceeded, detail));
+        }
+    }
+
+    /// Whether [`Self::stop_unpaid`] has stopped it.
+    pub fn is_unpaid(&self) -> bool {
+        self.snapshot.stopped.as_ref().is_some_and(|reason| reason.code == ReasonCode::BudgetExceeded)
+    }
+
+    /// The number of elements that are in progress, or are being created ahead of the one at `position`.
+    pub fn ahead_of(&self, position: u32) -> usize {
+        self.live.len() + self.creating.range(..position).count()
     }
 
     /// The positions of the elements whose task has not ended.
@@ -201,9 +250,11 @@ impl Schedule {
         self.snapshot.stopped.as_ref().is_some_and(|reason| reason.code == ReasonCode::Cancelled)
     }
 
-    /// The temporary failure that keeps elements from being created.
+    /// The suspension or the temporary failure that keeps elements from being created.
     pub fn obstacle(&self) -> Option<&Reason> {
-        self.obstacle.as_ref().filter(|_| self.snapshot.stopped.is_none())
+        let has_waiting = self.count(TaskState::Pending) + self.count(TaskState::Placing) > 0;
+        let suspension = self.suspension.as_ref().filter(|_| has_waiting);
+        suspension.or(self.obstacle.as_ref()).filter(|_| self.snapshot.stopped.is_none())
     }
 
     /// The state of the whole array. It is running from the start of its first element to the end of its last.
@@ -271,6 +322,9 @@ impl Schedule {
             if state.is_ended() {
                 self.live.remove(&position);
                 self.to_cancel.remove(&position);
+                if self.withdrawn.remove(&position) && state == TaskState::Cancelled {
+                    self.put_back(position);
+                }
             }
             if state == TaskState::Failed && self.count(state) == self.failures_max {
                 self.apply_failure_limit();
@@ -278,10 +332,28 @@ impl Schedule {
         }
     }
 
+    /// Lets a withdrawn element wait for its creation again.
+    fn put_back(&mut self, position: u32) {
+        if self.snapshot.stopped.is_some() || self.has_too_many_failures() {
+            return;
+        }
+        let element = &mut self.snapshot.elements[position as usize];
+        let Some(round) = element.round.checked_add(1) else { return };
+
+        element.round = round;
+        element.is_created = false;
+        self.set(position, TaskState::Pending);
+        self.next = self.next.min(position as usize);
+    }
+
     /// Repeats what failed temporarily, and cancellations that have not taken effect. Call it periodically.
     pub fn resume(&mut self) {
         self.is_paused = false;
         self.apply_failure_limit();
+        self.to_cancel.extend(&self.withdrawn);
+        if self.is_unpaid() {
+            self.to_cancel.extend(self.queued());
+        }
         if self.is_cancelled() {
             self.to_cancel.clone_from(&self.live);
         }
@@ -328,6 +400,7 @@ impl Schedule {
         let Snapshot { after, stopped, .. } = &self.snapshot;
         if stopped.is_some()
             || self.is_paused
+            || self.is_suspended()
             || !after.is_empty()
             || self.has_too_many_failures()
             || self.state().is_ended()

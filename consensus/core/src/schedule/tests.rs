@@ -178,3 +178,48 @@ fn the_limit_on_failures_spares_running_elements_and_a_compacted_array_can_be_re
     assert!(schedule.elements().eq(elements));
     assert_eq!((schedule.retry(), schedule.poll_action()), (99_999, Some(Action::Create(1))));
 }
+
+/// Three elements, of which the first runs, the second is queued, and the third waits for its creation.
+fn one_running_and_one_queued() -> Schedule {
+    let mut schedule = Schedule::new(3, 2, BTreeSet::new());
+    for (position, state) in (0..).zip([TaskState::Running, TaskState::Pending]) {
+        assert_eq!(schedule.poll_action(), Some(Action::Create(position)));
+        assert_eq!(schedule.ahead_of(position), position as usize);
+        schedule.created(position, Ok(state));
+    }
+    schedule
+}
+
+#[test]
+fn a_suspension_withdraws_queued_elements_and_they_start_after_it() {
+    let disabled = Reason::new(ReasonCode::NotPermitted, "user ada is disabled");
+    let mut schedule = one_running_and_one_queued();
+
+    schedule.suspend(Some(disabled.clone()));
+    assert_eq!((schedule.poll_action(), schedule.poll_action()), (Some(Action::Cancel(1)), None));
+    schedule.observe(1, TaskState::Cancelled);
+    schedule.observe(0, TaskState::Succeeded);
+    schedule.resume();
+    assert_eq!((schedule.poll_action(), schedule.obstacle()), (None, Some(&disabled)));
+    assert_eq!(schedule.element(1), Element { round: 1, is_created: false, state: TaskState::Pending });
+
+    schedule.suspend(None);
+    for position in [1, 2] {
+        assert_eq!(schedule.poll_action(), Some(Action::Create(position)));
+        schedule.created(position, Ok(TaskState::Succeeded));
+    }
+    assert_eq!((schedule.state(), schedule.obstacle()), (TaskState::Succeeded, None));
+}
+
+#[test]
+fn a_used_up_budget_ends_the_waiting_elements_once_none_runs() {
+    let mut schedule = one_running_and_one_queued();
+    schedule.stop_unpaid("used up");
+    assert_eq!((schedule.is_unpaid(), schedule.poll_action()), (false, None));
+
+    schedule.observe(0, TaskState::Succeeded);
+    schedule.stop_unpaid("used up");
+    assert_eq!((schedule.poll_action(), schedule.poll_action()), (Some(Action::Cancel(1)), None));
+    schedule.observe(1, TaskState::Cancelled);
+    assert_eq!((schedule.state(), schedule.is_unpaid()), (TaskState::Failed, true));
+}

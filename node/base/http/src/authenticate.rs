@@ -23,6 +23,8 @@ pub trait Authority: Send + Sync {
     fn authenticate(&self, token: &[u8]) -> Result<Caller, ApiError>;
     /// The rights that the token with this id has now, or `None` if it is no longer valid.
     fn rights_of(&self, token_id: &str) -> Option<Rights>;
+    /// The rights that a user has now, whatever their tokens. The error says why a user has none at all.
+    fn current_rights(&self, user: &str) -> Result<Rights, ApiError>;
     /// Signals every change that may reduce someone's rights.
     fn changes(&self) -> watch::Receiver<()>;
     /// Whether a project exists.

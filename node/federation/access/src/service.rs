@@ -187,6 +187,10 @@ impl Authority for Access {
         directory.rights_through(directory.tokens.get(token_id)?, timestamp()).ok()
     }
 
+    fn current_rights(&self, user: &str) -> Result<Rights, ApiError> {
+        self.read().current_rights(user)
+    }
+
     fn changes(&self) -> watch::Receiver<()> {
         self.0.changed.subscribe()
     }

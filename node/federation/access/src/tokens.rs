@@ -174,15 +174,23 @@ impl Directory {
         if token.user == OPERATOR {
             return Ok(Rights::all());
         }
-        if self.users.get(&token.user).is_none_or(|user| user.disabled) {
-            return Err(refused(format!("user {} is disabled", token.user)).hint("Ask an administrator of the region."));
-        }
-        if let Some(since) = self.suspended(&token.user) {
-            return Err(suspended(&token.user, since));
-        }
-        let rights = self.rights_of(&token.user);
+        let rights = self.current_rights(&token.user)?;
         let is_scoped = token.permissions.is_some() || token.project.is_some();
         Ok(if is_scoped { rights.limited(token.permissions, token.project.as_deref()) } else { rights })
+    }
+
+    /// The rights of a user who is neither disabled nor suspended.
+    pub fn current_rights(&self, user: &str) -> Result<Rights, ApiError> {
+        if user == OPERATOR {
+            return Ok(Rights::all());
+        }
+        if self.users.get(user).is_none_or(|user| user.disabled) {
+            return Err(refused(format!("user {user} is disabled")).hint("Ask an administrator of the region."));
+        }
+        if let Some(since) = self.suspended(user) {
+            return Err(suspended(user, since));
+        }
+        Ok(self.rights_of(user))
     }
 
     /// The changes that add a token, and drop the user's oldest ended one if too many are stored.

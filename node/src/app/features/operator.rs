@@ -42,6 +42,7 @@ pub(super) async fn access(app: &mut App) -> anyhow::Result<()> {
     let limited = access.limit_sessions(&app.config.sessions).await;
     limited.map_err(|error| anyhow::anyhow!("applying `sessions` to the stored logins: {}", error.detail))?;
     app.provide(access.authority());
+    app.placement()?.tasks.check_users_with(access.authority());
     if let Some(sso) = node_access::Sso::new(&app.config.oidc, &access)? {
         let vault = Arc::clone(app.placement()?.plugins.vault());
         let alerts: Alerts = app.get()?;

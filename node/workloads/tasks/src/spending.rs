@@ -13,6 +13,7 @@ use node_api::spending::{Commitment, CostEstimate, EstimateView, SpendKind};
 use node_api::time::now;
 use std::sync::Arc;
 
+pub use crate::deferred::{ArrayBudget, BudgetedArray};
 pub use crate::service::environments::builds::build_paid_by;
 
 /// Whose limits apply.

@@ -43,7 +43,7 @@ struct Driver {
 fn operation_of(machine: &Machine) -> Option<TaskId> {
     let key = match machine.phase {
         Phase::Booting { .. } => format!("{} provision", machine.id),
-        Phase::Releasing { attempt } => format!("{} release {attempt}", machine.id),
+        Phase::Releasing => format!("{} release", machine.id),
         Phase::Joined | Phase::Draining => return None,
     };
     Some(operation_id(ELASTIC_PRINCIPAL, &key))
@@ -242,7 +242,6 @@ impl Elastic {
                 "did not join, and is being released",
                 "that the image has cloud-init and `causeway`, and that machines reach the node",
             ),
-            Event::NotReleased => ("machine_not_released", "is not released yet", "the platform and its adapter"),
             Event::Requested | Event::Joined | Event::Released => return,
         };
         (self.parts.alert)(NewAlert {

@@ -66,10 +66,7 @@ pub(super) enum Phase {
     /// It has taken work at least once, and may be offline now.
     Joined,
     Draining,
-    /// `attempt` numbers the operations that release it.
-    Releasing {
-        attempt: u32,
-    },
+    Releasing,
 }
 
 /// Failed attempts to start machines, in a row.

@@ -25,7 +25,6 @@ impl Counters {
             Event::Joined => "joined",
             Event::NotProvisioned => "not_provisioned",
             Event::NotJoined => "not_joined",
-            Event::NotReleased => "not_released",
             Event::Released => "released",
         };
         self.0.get_or_create(&vec![("pool", pool.to_owned()), ("event", event.to_owned())]).inc();
@@ -87,7 +86,7 @@ fn machine(name: &str, machine: &Machine, revision: u32, seen: &Observation) -> 
         (Phase::Joined, Some(worker)) if worker.is_used => ElasticMachineState::Busy,
         (Phase::Joined, Some(_)) => ElasticMachineState::Idle,
         (Phase::Draining, _) => ElasticMachineState::Draining,
-        (Phase::Releasing { .. }, _) => ElasticMachineState::Releasing,
+        (Phase::Releasing, _) => ElasticMachineState::Releasing,
     };
     view.notes.extend(worker.and_then(|worker| worker.problem.clone()));
     if machine.revision != revision {

@@ -14,7 +14,7 @@ use adapter_contract::vault::Vault;
 use consensus_base::shared::Shared;
 use consensus_base::time::{Monotonic, Now, Timestamp};
 use consensus_core::operation::{
-    Action, Input, Observation, OperationConfig, OperationRecord, Operations, QuestionId, Verb,
+    Action, Input, Observation, OperationConfig, OperationRecord, Operations, QuestionId, StuckRelease, Verb,
 };
 use consensus_store::StoreError;
 use cpi::ids::TaskId;
@@ -69,6 +69,7 @@ type Answer = Result<OperationRecord, BeginError>;
 enum DriverMessage {
     Begin(Box<OperationRecord>, oneshot::Sender<Answer>),
     Input(Input),
+    StuckReleases(oneshot::Sender<Vec<StuckRelease>>),
     Failed(StoreError),
 }
 
@@ -120,6 +121,13 @@ impl OperationHandle {
     /// Why the platform has not accepted an open operation so far.
     pub fn refusal(&self, id: TaskId) -> Option<Reason> {
         lock(&self.refusals).get(&id).cloned()
+    }
+
+    /// The open releases that their platforms refuse, or that are overdue. `None` if the driver has stopped.
+    pub async fn stuck_releases(&self) -> Option<Vec<StuckRelease>> {
+        let (reply, response) = oneshot::channel();
+        self.queue.send(DriverMessage::StuckReleases(reply)).await.ok()?;
+        response.await.ok()
     }
 
     /// The project of a machine or reservation.
@@ -249,6 +257,9 @@ impl Driver {
                         let now = self.now();
                         self.machine.handle(now, input);
                     }
+                    Some(DriverMessage::StuckReleases(reply)) => {
+                        let _ = reply.send(self.machine.stuck_releases(self.now()));
+                    }
                     Some(DriverMessage::Failed(error)) => {
                         // Any further acknowledgement could be lost.
                         tracing::error!(%error, "failed to write operation records; stopping the node");
@@ -268,9 +279,13 @@ impl Driver {
     }
 
     fn note_refusal(&self, input: &Input) {
-        let is_open = |id: &TaskId| self.machine.open().any(|record| record.id == *id);
+        let is_repeated = |id: &TaskId, is_retryable: bool| {
+            self.machine.open().any(|record| record.id == *id && (is_retryable || record.verb == Verb::Release))
+        };
         match input {
-            Input::Called(id, _, Err((true, reason))) | Input::Looked(id, _, Err((true, reason))) if is_open(id) => {
+            Input::Called(id, _, Err((is_retryable, reason))) | Input::Looked(id, _, Err((is_retryable, reason)))
+                if is_repeated(id, *is_retryable) =>
+            {
                 lock(&self.refusals).insert(*id, reason.clone());
             }
             Input::Called(id, _, Ok(_)) | Input::Looked(id, _, Ok(Some(_))) => {

@@ -171,6 +171,7 @@ fn task_service(node: &Node, store: ArtifactStore) -> Arc<TaskService> {
         idempotency_ttl_ms: 0,
         classifications: BTreeMap::new(),
         submits_max: 1,
+        is_billed: false,
     }))
 }
 

@@ -151,6 +151,11 @@ impl Hosting {
                         hosted.progress.polled_at = Some(Instant::now());
                         self.note_delivery(hosted);
                     }
+                    // Only the records of an earlier release have a deletion that failed.
+                    OperationPhase::Failed(_) if is_deletion => {
+                        hosted.steps[0].operation = new_id();
+                        break;
+                    }
                     OperationPhase::Failed(reason) => match self.smaller_price(hosted, reason).await {
                         Some(price) => {
                             hosted.price = price;

@@ -241,14 +241,14 @@ impl Hosted {
         (smaller != size).then_some(smaller)
     }
 
-    /// Ends the first step with the result of its operation.
+    /// Ends the first step with the result of its operation. A deletion cannot fail, and ends only once the machine is gone.
     pub fn finish(&mut self, result: Result<Option<&Observation>, Reason>, at: Timestamp) {
         let step = self.steps.remove(0);
         self.progress.refusal = None;
         self.progress.polled_at = None;
 
         match (step.action, result) {
-            (Action::Delete, Ok(_)) => {
+            (Action::Delete, _) => {
                 self.steps.clear();
                 self.set_condition(MachineState::Deleted, at);
                 self.addresses.clear();

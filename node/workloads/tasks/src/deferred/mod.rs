@@ -5,11 +5,14 @@
 //! before any task that is submitted because of it. Never take this lock while holding the read model's.
 
 mod admissions;
+mod budgets;
 mod indices;
 mod loaded;
 mod task;
 
 pub(crate) use admissions::{ADMISSIONS, DeferredAdmission};
+pub(crate) use budgets::micro_of;
+pub use budgets::{ArrayBudget, BudgetedArray};
 pub(crate) use task::{DeferredTask, Row};
 
 use crate::negotiation::TaskReadModel;
@@ -46,6 +49,8 @@ struct Inner {
     changed: BTreeSet<TaskId>,
     /// Events that watchers have not received.
     events: Vec<TaskEvent>,
+    /// What is left of each array's budget, in millionths.
+    funds: BTreeMap<TaskId, u64>,
 }
 
 /// A set of task ids, as sorted inclusive ranges that do not overlap.
@@ -74,6 +79,7 @@ impl DeferredTasks {
             waiters: BTreeMap::new(),
             changed: BTreeSet::new(),
             events: Vec::new(),
+            funds: BTreeMap::new(),
         };
         Self { inner: Mutex::new(inner), has_work: Notify::new() }
     }

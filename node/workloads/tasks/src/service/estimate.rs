@@ -2,6 +2,7 @@
 
 use super::admit::{AdmittedTask, Candidate, Purpose, costs_of, file_digests};
 use super::{TaskError, TaskService};
+use crate::deferred::micro_of;
 use crate::negotiation::NegotiationHandle;
 use crate::spending::{Reservation, Spend};
 use consensus_core::admission::Quote;
@@ -31,14 +32,26 @@ fn highest(costs: impl Iterator<Item = CostEstimate>) -> Vec<CostEstimate> {
     CostEstimate::sum(by_currency.into_values())
 }
 
+/// Lowers the totals to the budget of `spec`, which is for all its runs together.
+fn within_budget(spec: &TaskDocument, mut costs: Vec<CostEstimate>) -> Vec<CostEstimate> {
+    let most_micro = spec.budget.as_ref().map_or(u64::MAX, micro_of);
+    for cost in &mut costs {
+        cost.total_micro = cost.total_micro.min(most_micro);
+    }
+    costs
+}
+
 /// What `count` tasks cost if each runs once for its `max_runtime`, at today's rate of the most expensive pool.
 fn expected(spec: &TaskDocument, prices: &[ListPrice], count: u64) -> Vec<CostEstimate> {
     let prices = prices.iter().map(|price| TaskPrice::of(spec, price));
-    highest(prices.map(|price| CostEstimate::total(&price.currency, price.expected_micro.saturating_mul(count))))
+    let costs = prices.map(|price| CostEstimate::total(&price.currency, price.expected_micro.saturating_mul(count)));
+    within_budget(spec, highest(costs))
 }
 
 fn spend_of(owner: &Owner<'_>, kind: SpendKind, spec: &TaskDocument, quote: &Quote, count: u64) -> Spend {
-    Spend { costs: costs_of(quote, count), is_priced: quote.is_priced, count, ..Spend::of(owner, kind, &spec.name) }
+    let costs = costs_of(quote, count);
+    let costs = if kind == SpendKind::Array { within_budget(spec, costs) } else { costs };
+    Spend { costs, is_priced: quote.is_priced, count, ..Spend::of(owner, kind, &spec.name) }
 }
 
 impl TaskService {
@@ -105,14 +118,7 @@ impl TaskService {
 
         // A build is approved on its own, and shares the task's budget.
         estimate.needs_approval |= of_build.needs_approval;
-        estimate.costs = CostEstimate::sum(estimate.costs.into_iter().chain(of_build.costs));
-
-        if let Some(budget) = &spec.budget {
-            let most_micro = budget.amount_minor.saturating_mul(10_000).saturating_mul(estimate.count);
-            for cost in &mut estimate.costs {
-                cost.total_micro = cost.total_micro.min(most_micro);
-            }
-        }
+        estimate.costs = within_budget(spec, CostEstimate::sum(estimate.costs.into_iter().chain(of_build.costs)));
         Ok(estimate)
     }
 

@@ -14,11 +14,6 @@ use cpi::ids::TaskId;
 use rand::{Rng, RngExt as _};
 use std::collections::BTreeMap;
 
-/// The pause before a failed release is repeated.
-const RELEASE_RETRY_MS: u64 = 60_000;
-/// A release that takes longer is reported, and again after each such period.
-const RELEASE_OVERDUE_MS: u64 = 900_000;
-
 /// A pool that has not existed for this long was retired, and is turned off.
 const GONE_MS: u64 = 5_000;
 
@@ -45,7 +40,7 @@ pub(super) struct WorkerFacts {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct MachineFacts {
-    /// The provisioning of a booting machine, or the current release of one that is being released.
+    /// The provisioning of a booting machine, or the release of one that is being released.
     pub operation: Progress,
     pub worker: Option<WorkerFacts>,
 }
@@ -79,7 +74,6 @@ pub(super) enum Event {
     Joined,
     NotProvisioned,
     NotJoined,
-    NotReleased,
     Released,
 }
 
@@ -154,9 +148,8 @@ impl Controller {
         let age_ms = now_ms.saturating_sub(timers.phase);
         let mut act = |action: Action| step.actions.push((name.clone(), action));
         let mut event = None;
-        let release = Phase::Releasing { attempt: 0 };
         // The worker of a booting machine can open at any moment, so it too must be drained first.
-        let give_up = if worker.is_some() { Phase::Draining } else { release };
+        let give_up = if worker.is_some() { Phase::Draining } else { Phase::Releasing };
         let mut next = machine.phase;
         match (machine.phase, &facts.operation) {
             (Phase::Booting { .. }, _) if is_open || is_used => {
@@ -164,36 +157,30 @@ impl Controller {
             }
             (Phase::Booting { .. }, _) if machine.revision != pool.revision || pool.is_ending => next = give_up,
             (Phase::Booting { .. }, Progress::Failed(cause)) if worker.is_none() => {
-                (next, event) = (release, Some((Event::NotProvisioned, cause.clone())));
+                (next, event) = (Phase::Releasing, Some((Event::NotProvisioned, cause.clone())));
             }
             (Phase::Booting { .. }, _) if age_ms >= pool.join_timeout_ms => {
                 (next, event) = (give_up, Some((Event::NotJoined, why_not_joined(facts))));
             }
             (Phase::Booting { .. }, Progress::NotBegun) if worker.is_none() => act(Action::Provision),
             (Phase::Booting { .. }, _) => {}
-            (Phase::Joined | Phase::Draining, _) if worker.is_none() => next = release,
+            (Phase::Joined | Phase::Draining, _) if worker.is_none() => next = Phase::Releasing,
             (Phase::Joined, _) => {}
             (Phase::Draining, _) => match (is_used, worker.is_some_and(|worker| worker.is_drained)) {
                 (true, true) => act(Action::Uncordon),
                 (true, false) => next = Phase::Joined,
-                (false, true) if !is_open => next = release,
+                (false, true) if !is_open => next = Phase::Releasing,
                 (false, _) => act(Action::Drain),
             },
-            (Phase::Releasing { .. }, _) if worker.is_some() => act(Action::RemoveWorker),
-            (Phase::Releasing { .. }, Progress::NotBegun) => act(Action::Release),
-            (Phase::Releasing { .. }, Progress::Done) => {
+            (Phase::Releasing, _) if worker.is_some() => act(Action::RemoveWorker),
+            (Phase::Releasing, Progress::NotBegun) => act(Action::Release),
+            (Phase::Releasing, Progress::Done) => {
                 pool.machines.remove(name);
                 step.events.push((name.clone(), Event::Released, String::new()));
                 return;
             }
-            (Phase::Releasing { attempt }, Progress::Failed(cause)) if age_ms >= RELEASE_RETRY_MS => {
-                (next, event) = (Phase::Releasing { attempt: attempt + 1 }, Some((Event::NotReleased, cause.clone())));
-            }
-            (Phase::Releasing { .. }, _) if age_ms >= RELEASE_OVERDUE_MS => {
-                let cause = "the platform has not confirmed its deletion".to_owned();
-                (timers.phase, event) = (now_ms, Some((Event::NotReleased, cause)));
-            }
-            (Phase::Releasing { .. }, _) => {}
+            // A release cannot fail: its operation repeats it.
+            (Phase::Releasing, _) => {}
         }
         if next != machine.phase {
             timers.phase = now_ms;
@@ -231,7 +218,7 @@ impl Controller {
             Phase::Joined => {
                 machine.revision == revision && now_ms.saturating_sub(timers.closed) < pool.join_timeout_ms
             }
-            Phase::Draining | Phase::Releasing { .. } => false,
+            Phase::Draining | Phase::Releasing => false,
         };
         let (mut counted, mut busy, mut unused) = (0_usize, 0_usize, Vec::new());
         for (name, machine) in &pool.machines {
