@@ -183,7 +183,7 @@ impl Volumes {
     }
 
     /// The id of a project's volume.
-    pub fn id_of(&self, project: &str, name: &str) -> Option<TaskId> {
+    pub fn id_by_name(&self, project: &str, name: &str) -> Option<TaskId> {
         self.find(project, name).ok()?.map(|owned| owned.id)
     }
 

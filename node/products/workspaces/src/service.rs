@@ -215,7 +215,7 @@ impl Workspaces {
         view.id = node_tasks::table::object_id(&key.0, &key.1, &row.created_at).to_string();
 
         // Its volume may have moved.
-        view.volume_id = self.volumes.id_of(&key.0, &view.volume).map(|id| id.to_string());
+        view.volume_id = self.volumes.id_by_name(&key.0, &view.volume).map(|id| id.to_string());
         if let Some(region) = self.volumes.region_of(&key.0, &view.volume) {
             view.region = region;
         }
