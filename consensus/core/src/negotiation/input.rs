@@ -261,7 +261,7 @@ pub enum Input {
     },
     /// While true, the region takes no new work, because it has no space for inputs and results.
     DiskFull(bool),
-    /// While space is short: the origin that stores the most here, and what it is told when its work is declined.
+    /// While space is short: the origin that stores the most here, and the reason with which its work is declined.
     StoresMost(Option<(MemberId, String)>),
     /// A provider's run has a line for the history of a task that this node holds.
     RunNote(MemberId, Attempt, super::RunNote),

@@ -250,13 +250,14 @@ impl Datasets {
 
             let ended_at = lock(&self.rentals_ended).get(&(key.1, purchase.dataset.0.clone())).copied();
             let may_share_less = ended_at.is_some_and(|at| at >= purchase.synced_at);
+            let has_left = self.has_left(key.1);
             let interval_ms = match purchase.period {
                 // Each pause is as long as all earlier ones together.
                 None => purchase.synced_at.0.saturating_sub(purchase.asked_at.0).clamp(SYNC_EVERY_MS.0, RETRY_MS_MAX),
-                Some(_) if purchase.stopped_at.is_some() || may_share_less => SYNC_EVERY_MS.0,
+                Some(_) if purchase.stopped_at.is_some() || may_share_less || has_left => SYNC_EVERY_MS.0,
                 Some(_) => SYNC_EVERY_MS.1,
             };
-            let may_respond = self.is_reachable(key.1) || self.has_left(key.1);
+            let may_respond = self.is_reachable(key.1) || has_left;
             if may_respond && now().0.abs_diff(purchase.synced_at.0) >= interval_ms {
                 due.push((key, purchase));
             }

@@ -1,5 +1,5 @@
 //! Protects the store when space is short. Caches and fetched results go first. If that is not enough, the project or
-//! origin that stores the most gets no new work, and is told what to delete. Everybody else goes on.
+//! origin that stores the most gets no new work, but a list of what to delete. Everybody else goes on.
 
 use crate::copies::RepairError;
 use crate::service::TaskService;

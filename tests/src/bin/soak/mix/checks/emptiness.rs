@@ -89,6 +89,7 @@ pub fn check(world: &World) -> Problems {
         results.push((format!("the store of {}", region.name), check_store(region, world.regions.len() == 1)));
         results.push((format!("the machines of {}", region.name), machines::check_empty(region)));
         results.push((format!("the sales of {}", region.name), check_disputes(world, region)));
+        results.push((format!("the commitments of {}", region.name), check_commitments(region)));
         for worker in &region.workers {
             results.push((format!("the disk of {}", worker.name), check_files(&worker.folder)));
         }
@@ -99,6 +100,15 @@ pub fn check(world: &World) -> Problems {
 fn check_processes() -> anyhow::Result<()> {
     let tasks = tasks_with_processes();
     ensure!(tasks.is_empty(), "{tasks:?} still run");
+    Ok(())
+}
+
+/// Unlike the comparison of the ledgers, this covers what was rented from a former member.
+fn check_commitments(region: &Region) -> anyhow::Result<()> {
+    for balance in region.list(None, "ledger/balances", &[])? {
+        let is_left = balance["account"] == "commitments" && balance["balance_micro"] != 0;
+        ensure!(!is_left, "money stays committed: {balance}");
+    }
     Ok(())
 }
 

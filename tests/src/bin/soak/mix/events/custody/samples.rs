@@ -22,7 +22,7 @@ pub struct Sample {
 impl Sample {
     /// Uploads a dataset that only the seller stores.
     pub fn single(world: &World) -> anyhow::Result<Self> {
-        Self::create(world, world.seller)
+        Self::create(world, world.seller, false)
     }
 
     /// One dataset of each kind: only at the seller, the seller's with a copy at the buyer, and the reverse.
@@ -33,19 +33,18 @@ impl Sample {
         }
 
         for (home, other) in [(world.seller, world.buyer), (world.buyer, world.seller)] {
-            let mut sample = Self::create(world, home)?;
+            let sample = Self::create(world, home, true)?;
             world.regions[home].act(&format!("data copy {} --to {}", sample.name, world.regions[other].name))?;
-            sample.has_second_copy = true;
             samples.push(sample);
         }
         Ok(samples)
     }
 
-    fn create(world: &World, home: usize) -> anyhow::Result<Self> {
+    fn create(world: &World, home: usize, has_second_copy: bool) -> anyhow::Result<Self> {
         let name = world.shell.name("sample");
         world.shell.run(&format!("mkdir {name}; head -c {CHUNKED_BYTES} /dev/urandom >{name}/file"))?;
 
-        let sample = Self { name, home, has_second_copy: false };
+        let sample = Self { name, home, has_second_copy };
         sample.upload(world)?;
         Ok(sample)
     }
@@ -61,7 +60,8 @@ impl Sample {
     }
 
     pub fn upload(&self, world: &World) -> anyhow::Result<()> {
-        world.regions[self.home].act(&format!("data put {0} {0}", self.name)).map(drop)
+        let copies = if self.has_second_copy { "" } else { " --copies 1" };
+        world.regions[self.home].act(&format!("data put {0} {0}{copies}", self.name)).map(drop)
     }
 
     /// A deletion is refused while a run that reads the dataset is still ending.
