@@ -28,9 +28,11 @@ pub enum Check {
     Limits,
     /// No task is charged more than its quote, beyond the stated bound.
     Quotes,
+    /// No guest runs in a pool that nobody has priced.
+    Prices,
     /// The totals by user, project and object equal the charges on the invoices.
     Totals,
-    /// A network event neither freezes a run nor makes it begin again.
+    /// A network event neither freezes a run nor makes it begin again, and an outage stops no funded job.
     Continuity,
     /// A session or a service's request goes on, or ends promptly with an error. The next one works.
     Sessions,

@@ -198,7 +198,7 @@ fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Fi
         }
 
         let began = Instant::now();
-        events::inject(world, event, findings)?;
+        let at = events::inject(world, event, findings)?;
         let disturbed = began.elapsed();
 
         if let Some(trial) = &mut trial {
@@ -207,7 +207,9 @@ fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Fi
         checks::settle(world, findings);
         findings.memory.sample(world)?;
         if let Some(capped) = capped {
-            checks::limits::check(world, &capped, disturbed, findings);
+            let is_unstoppable = checks::limits::disables_provider(world, event, at);
+            let unstoppable = if is_unstoppable { disturbed } else { Duration::ZERO };
+            checks::limits::check(world, &capped, unstoppable, findings);
         }
         if let Some(record) = record {
             checks::residency::check(world, &record, findings);

@@ -1,23 +1,22 @@
-//! No hard limit is exceeded by more than the bound that the manual states.
+//! No hard limit is exceeded by more than one metering interval.
 //!
 //! Before an event, a project of its own books a server for later, and gets a hard budget that pays for that booking and
-//! half a minute of a task without end. The task may overrun only by the time in which it could not be stopped.
+//! half a minute of a task without end. Only an outage of its provider's node adds to that bound.
 
 use crate::mix::events::Event;
 use crate::mix::findings::{Check, Findings};
 use crate::mix::objects::{end_task, task};
-use crate::mix::region::Region;
 use crate::mix::text;
 use crate::mix::world::World;
 use anyhow::{Context as _, ensure};
 use e2e::soak::has_ended;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// What the budget leaves for the task.
 const PAID_FOR: Duration = Duration::from_secs(30);
-/// Budgets are checked once a second. The rest is for a busy machine.
-pub(super) const LAG: Duration = Duration::from_secs(10);
+/// The regions' `billing.interim_every_s`.
+pub const METERING_INTERVAL: Duration = Duration::from_secs(5);
 /// The price of the task's half core and half GiB in the seller's rack, in millionths.
 const HOUR_MICRO: u64 = 550_000;
 /// The booking begins after the other objects' bookings and tasks have ended.
@@ -41,6 +40,12 @@ pub(super) fn keeps_limits(event: Event) -> bool {
     matches!(event, Restart | Kill | Pause | Partition | KeyRotation | Takeover | Switch | Drain | Reboot | PowerCut)
 }
 
+/// Whether nobody can stop the seller's runs during `event` at the region `at`.
+pub fn disables_provider(world: &World, event: Event, at: usize) -> bool {
+    use Event::*;
+    at == world.seller && matches!(event, Restart | Kill | Pause | Takeover | Switch)
+}
+
 /// Creates the project, if it must outlast `event`.
 pub fn create(world: &World, event: Event, findings: &mut Findings) -> Option<Capped> {
     // The task's half minute would double the time of a clock's step in a run of only custody events.
@@ -48,10 +53,11 @@ pub fn create(world: &World, event: Event, findings: &mut Findings) -> Option<Ca
     if !is_checked {
         return None;
     }
-    press(world).inspect_err(|error| findings.add(Check::Action, "a new budget", error)).ok()
+    press(world, "stop").inspect_err(|error| findings.add(Check::Action, "a new budget", error)).ok()
 }
 
-fn press(world: &World) -> anyhow::Result<Capped> {
+/// Creates the project, and returns once its task has started.
+pub fn press(world: &World, on_partition: &str) -> anyhow::Result<Capped> {
     let home = &world.regions[world.buyer];
     let seller = &world.regions[world.seller];
     let project = world.shell.name("capped");
@@ -69,9 +75,9 @@ fn press(world: &World) -> anyhow::Result<Capped> {
     let amount = if world.plants_overspending { "1000" } else { &amount };
     home.operate(&format!("budget set --project {project} --amount {amount} --currency CNY --span total --hard"))?;
 
-    let file = format!("{project}.json");
-    std::fs::write(world.shell.folder.join(&file), task(&project, seller, "exec sleep 30d").to_string())?;
-    let task = home.operate(&format!("task run {file} --project {project} -o name"))?;
+    let mut document = task(&project, seller, "exec sleep 30d");
+    document["on_partition"] = json!(on_partition);
+    let task = submit(world, &project, &document)?;
 
     // The control: a task that never starts exceeds nothing.
     world.shell.eventually(|| {
@@ -82,15 +88,26 @@ fn press(world: &World) -> anyhow::Result<Capped> {
     Ok(Capped { project, task, limit_micro, booked_micro })
 }
 
-/// Waits until the task is stopped or has overrun, and ends it and the booking. The event lasted `disturbed`.
-pub fn check(world: &World, capped: &Capped, disturbed: Duration, findings: &mut Findings) {
+/// Submits a task in a project of the buyer, and returns its id.
+pub fn submit(world: &World, project: &str, document: &Value) -> anyhow::Result<String> {
+    let file = format!("{project}.json");
+    std::fs::write(world.shell.folder.join(&file), document.to_string())?;
+    world.regions[world.buyer].operate(&format!("task run {file} --project {project} -o name"))
+}
+
+/// Waits until the task is stopped or has overrun, and ends it and the booking. Its provider's node was out for
+/// `unstoppable`.
+pub fn check(world: &World, capped: &Capped, unstoppable: Duration, findings: &mut Findings) {
     let home = &world.regions[world.buyer];
-    let bound_micro = capped.limit_micro + price_of(disturbed + LAG);
+    let bound_micro = capped.limit_micro + price_of(unstoppable + METERING_INTERVAL);
 
     let spent = world.shell.eventually(|| {
         let is_stopped = is_stopped(&home.get(&format!("tasks/{}", capped.task))?);
-        let spent_micro = capped.booked_micro + charged(home, &capped.project)?;
-        ensure!(is_stopped || spent_micro > bound_micro, "its task is not stopped");
+
+        // The budget does not write the receipts.
+        let receipts = home.list(None, "receipts", &[("project", capped.project.as_str())])?;
+        let spent_micro = capped.booked_micro + sum(&receipts, "amount_micro");
+        ensure!((is_stopped && are_final(&receipts)) || spent_micro > bound_micro, "its task is not stopped");
         Ok(spent_micro)
     });
     let held = spent.and_then(|spent_micro| {
@@ -115,8 +132,12 @@ fn is_stopped(task: &Value) -> bool {
     has_ended(task) || (task["state"] == "pending" && text(&task["reason"], "code") == "budget_exceeded")
 }
 
-/// By the receipts, which the budget does not write.
-fn charged(home: &Region, project: &str) -> anyhow::Result<u64> {
-    let receipts = home.list(None, "receipts", &[("project", project)])?;
-    Ok(receipts.iter().filter_map(|receipt| receipt["amount_micro"].as_u64()).sum())
+/// Whether there are receipts of runs, and each covers its whole run.
+pub fn are_final(receipts: &[Value]) -> bool {
+    let runs = || receipts.iter().filter(|receipt| receipt["kind"] == "task");
+    runs().next().is_some() && runs().all(|receipt| !matches!(text(receipt, "state"), "running" | "interim"))
+}
+
+pub fn sum(receipts: &[Value], field: &str) -> u64 {
+    receipts.iter().filter_map(|receipt| receipt[field].as_u64()).sum()
 }

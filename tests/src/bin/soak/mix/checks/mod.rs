@@ -8,6 +8,7 @@ pub mod keeping;
 pub mod limits;
 pub mod machines;
 mod ownership;
+mod prices;
 pub mod quotes;
 pub mod residency;
 mod totals;
@@ -33,6 +34,9 @@ pub fn settle(world: &mut World, findings: &mut Findings) {
         ownership::check(world).unwrap_or_else(|error| Problems::from([("the API".to_owned(), error)]))
     });
     findings.record(Check::Durability, "the receipts", check_receipts(world));
+    wait_for(world, Check::Prices, findings, &|| {
+        prices::check(world).unwrap_or_else(|error| Problems::from([("the API".to_owned(), error)]))
+    });
     wait_for(world, Check::Totals, findings, &|| totals::check(world));
 
     for name in discarded {

@@ -7,7 +7,7 @@
 //! The other objects' tasks are quoted for twenty attempts, so neither rise takes them near their ceilings. They are
 //! checked all the same.
 
-use super::limits::{LAG, keeps_limits};
+use super::limits::keeps_limits;
 use crate::mix::events::Event;
 use crate::mix::findings::{Check, Findings};
 use crate::mix::objects::{end_task, task};
@@ -25,6 +25,8 @@ const ANNOUNCED_FACTOR: u32 = 3;
 const SUDDEN_FACTOR: u32 = 8;
 /// A MiB costs about as much as 16 s of a task.
 const EGRESS: &str = "egress_gib = 256\n";
+/// Quotes are checked once a second. The rest is for a busy machine.
+const LAG: Duration = Duration::from_secs(10);
 /// An excess below one minor unit stops nothing.
 const MINOR_UNIT_MICRO: u64 = 10_000;
 /// The ordinary and the planted size of each output of the failing task, in MiB.

@@ -23,7 +23,7 @@ fn draw_worker(world: &mut World) -> anyhow::Result<usize> {
 }
 
 /// Waits until a task has this state and, if `reasons` has any, one of them.
-fn expect_task(world: &World, home: &Region, id: &str, state: &str, reasons: &[&str]) -> anyhow::Result<()> {
+pub(super) fn expect_task(world: &World, home: &Region, id: &str, state: &str, reasons: &[&str]) -> anyhow::Result<()> {
     world.shell.eventually(|| {
         let view = home.get(&format!("tasks/{id}"))?;
         let has_reason = reasons.is_empty() || reasons.contains(&text(&view["reason"], "code"));

@@ -3,6 +3,7 @@
 
 mod capacity;
 mod custody;
+mod money;
 mod network;
 mod nodes;
 mod progress;
@@ -22,7 +23,7 @@ use rand_chacha::ChaCha8Rng;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A network event takes about as long as this many others.
+/// A network event, a sweep or a long outage takes about as long as this many others.
 const NETWORK_ROUNDS: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -49,6 +50,9 @@ pub enum Event {
     MachineReleased,
     Hang,
     PoolLimit,
+    Sweep,
+    OriginDown,
+    UnpricedPool,
     DependencyDeleted,
     UserRemoved,
     ProjectRemoved,
@@ -115,13 +119,14 @@ impl Event {
         match self {
             // The third one is the relay.
             Self::OneWay | Self::DeadRelay => 3,
+            Self::OriginDown | Self::UnpricedPool => 2,
             _ if self.needs_partner() => 2,
             _ => 1,
         }
     }
 
     fn rounds(self) -> usize {
-        if self.is_network() { NETWORK_ROUNDS } else { 1 }
+        if self.is_network() || matches!(self, Self::Sweep | Self::OriginDown) { NETWORK_ROUNDS } else { 1 }
     }
 
     pub fn shifts_clocks(self) -> bool {
@@ -138,7 +143,7 @@ impl Event {
     /// The position of the region at which it happens.
     fn draw_target(self, world: &mut World) -> usize {
         match self {
-            Self::OriginRestored | Self::DisksLost => world.buyer,
+            Self::OriginRestored | Self::DisksLost | Self::Sweep | Self::OriginDown => world.buyer,
             Self::UserRemoved | Self::ProjectRemoved | Self::DependencyDeleted => world.buyer,
             // Months are closed by their provider, and results expire at their origin.
             Self::ClockAhead => [world.buyer, world.seller][world.random.random_range(0..2)],
@@ -158,6 +163,7 @@ impl Event {
             Self::Upgrade | Self::DisksLost => true,
             Self::DaysLater | Self::MonthsLater => object.kind != Kind::Elastic,
             Self::VolumeMoved => object.kind == Kind::Volume,
+            Self::Sweep | Self::OriginDown => object.home == at || object.provider == at,
             Self::OriginRestored | Self::UserRemoved | Self::ProjectRemoved | Self::DependencyDeleted => {
                 object.home == at
             }
@@ -253,8 +259,8 @@ fn lose_disks(world: &mut World, outage: Duration, findings: &mut Findings) -> a
     Ok(())
 }
 
-/// Applies an event and heals it. Fails if the federation does not recover.
-pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyhow::Result<()> {
+/// Applies an event and heals it, and returns the position of its region. Fails if the federation does not recover.
+pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyhow::Result<usize> {
     let at = event.draw_target(world);
     let outage = Duration::from_secs(world.random.random_range(3..=12));
     let met = world.objects.iter().filter(|object| event.meets(object, at)).map(|object| object.kind).collect();
@@ -294,6 +300,9 @@ pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyho
         Event::MachineReleased => capacity::release_machines(world)?,
         Event::Hang => progress::hang(world, outage, findings)?,
         Event::PoolLimit => progress::reach_pool_limit(world, findings)?,
+        Event::Sweep => money::sweep(world, outage, findings)?,
+        Event::OriginDown => money::stay_down(world, findings)?,
+        Event::UnpricedPool => money::add_unpriced_pool(world, findings)?,
         Event::DependencyDeleted => removals::delete_dependencies(world, findings),
         Event::UserRemoved => removals::remove_user(world, at)?,
         Event::ProjectRemoved => removals::remove_project(world, at, findings)?,
@@ -309,5 +318,5 @@ pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyho
         findings.record(Check::Durability, "the registry", clients.finish(world));
     }
     findings.cover(event, met);
-    Ok(())
+    Ok(at)
 }
