@@ -29,6 +29,6 @@ fn is_free_guest(sale: &Value) -> bool {
 }
 
 fn may_pay_for(sale: &Value, run: &Value) -> bool {
-    let is_booking = matches!(text(sale, "kind"), "booking" | "reservation");
+    let is_booking = sale["kind"] == "reservation";
     is_booking && sale["pool"] == run["pool"] && sale["buyer"] == run["buyer"]
 }
