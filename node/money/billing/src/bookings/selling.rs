@@ -222,6 +222,10 @@ impl Bookings {
         if rows.values().all(|row| row.is_billed) {
             return Ok(());
         }
+
+        // Read the time first. A booking that is billed in this round must be over in the list that is published, because no
+        // later round may publish another.
+        let at = now();
         self.publish_sales(&rows).await?;
         for booking in self.negotiate(|machine, now| machine.repair_bookings(now)).await? {
             tracing::info!(booking = %booking.id, servers = ?booking.servers, "moved a booking");
@@ -229,7 +233,7 @@ impl Bookings {
             SOLD.store(self.records(), &id, &row).await.map_err(unstored)?;
             rows.insert(id, row);
         }
-        let (at, open) = (now(), rows.values().filter(|row| !row.is_billed).filter_map(|row| row.booking.as_ref()));
+        let open = rows.values().filter(|row| !row.is_billed).filter_map(|row| row.booking.as_ref());
         let due: Vec<Booking> = open.filter(|booking| booking.is_cancelled || booking.from() <= at).cloned().collect();
         let over: Vec<TaskId> = due.iter().filter(|booking| booking.is_over(at)).map(|booking| booking.id).collect();
         if due.is_empty() || !self.meter(at, due).await? {
