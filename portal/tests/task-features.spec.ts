@@ -82,14 +82,22 @@ test('a workspace is created, stopped, changed and removed', async ({ page }) =>
   await expectAccessible(page);
 
   await row.getByRole('button', { name: 'Extend' }).click();
-  const extension = page.waitForRequest('**/notebook/extend');
+  const extension = page.waitForRequest(/\/notebook\/extend\?quote=./);
   await dialog.getByRole('button', { name: 'Extend' }).click();
   expect((await extension).headers()).toHaveProperty('idempotency-key');
   await expect(dialog).toBeHidden();
 
+  const task = await row.getByRole('link', { name: 'notebook' }).getAttribute('href');
   await row.getByRole('button', { name: 'Stop' }).click();
   await dialog.getByRole('button', { name: 'Stop' }).click();
   await expect(row).toContainText('Stopped');
+
+  await page.goto(task);
+  await expect(page.getByRole('button', { name: 'Start workspace' })).toBeVisible();
+  await expect(page.getByRole('button', { name: /^Retry$|rerun/i })).toHaveCount(0);
+  await page.getByRole('button', { name: 'Start workspace' }).click();
+  await expect(dialog).toContainText(/Costs at most [\d.]+ CNY in total/);
+  await page.goto('/tasks/workspaces');
 
   const item = (id, amount_micro) => ({ id, cost: { amount_micro, currency: 'CNY' } });
   await page.route('**/v1/costs?*', (route) => {

@@ -119,7 +119,7 @@ test('every way of running a task again starts from its checkpoint, and results 
   page,
   expectedErrors,
 }) => {
-  expectedErrors.push(/\/checkpoint\?|\/retry$|\?resume=/);
+  expectedErrors.push(/\/checkpoint\?|\/retry(:quote$|\?quote=)|\?resume=/);
   await openAs(page, 'submitter', '/tasks/new');
   await script(page).fill(
     'if cp state/step result; then cat result; exit; fi\nmkdir -p state\necho step 7 > state/step\nsleep 600',
@@ -143,6 +143,7 @@ test('every way of running a task again starts from its checkpoint, and results 
     await expect(page.getByRole('link', { name: 'This task continues an earlier one' })).toBeVisible();
   };
   await button(page, 'Rerun').click();
+  await expect(dialog).toContainText('The task costs at most');
   await button(dialog, 'Rerun').click();
   await expectResumed();
 
@@ -151,7 +152,9 @@ test('every way of running a task again starts from its checkpoint, and results 
   await button(dialog, 'Cancel task').click();
   await button(page, 'Retry').click();
   await dialog.getByLabel('Time limit').fill('6h');
+  const retried = page.waitForRequest(/\/retry\?quote=./);
   await button(dialog, 'Retry').click();
+  expect((await retried).postDataJSON()).toMatchObject({ max_runtime: '6h' });
   await expectResumed();
   await expect(fact(page, 'Time limit')).toHaveText('6 h');
 

@@ -7,13 +7,15 @@ import { common } from '@/i18n/common';
 import { showFieldErrors } from './forms';
 import { ErrorAlert } from './states';
 
-interface DialogProps<Values, Result> {
+export interface DialogProps<Values, Result> {
   title: string;
   /** What will happen, and whether it can be undone. */
   description?: ReactNode;
   /** The verb on the confirming button. */
   confirm: string;
   danger?: boolean;
+  /** Whether it cannot be confirmed yet. */
+  disabled?: boolean;
   width?: number;
   initialValues?: Partial<Values>;
   onSubmit: (values: Values) => Promise<Result>;
@@ -51,7 +53,14 @@ export function Dialog<Values, Result>(props: DialogProps<Values, Result> & { on
     <>
       <Button onClick={onClose}>{outcome ? common.close : common.cancel}</Button>
       {!outcome && (
-        <Button type="primary" danger={danger} htmlType="submit" form={id} loading={submit.isPending}>
+        <Button
+          type="primary"
+          danger={danger}
+          disabled={props.disabled}
+          htmlType="submit"
+          form={id}
+          loading={submit.isPending}
+        >
           {confirm}
         </Button>
       )}

@@ -49,16 +49,18 @@ def scripted(monkeypatch):
 
 
 def test_creating_sends_size_and_keys_and_waits_through_an_outage(scripted, tmp_path):
-    machines, requests = scripted(view("creating"), httpx.Response(502), view("creating"), view("ready"))
+    quote = httpx.Response(200, json={"id": "q", "priced": True, "needs_approval": False})
+    machines, requests = scripted(quote, view("creating"), httpx.Response(502), view("creating"), view("ready"))
     (tmp_path / "keys").write_text("# mine\nssh-ed25519 A\n\n")
 
     machine = machines.create("box", gpus=8, cores=2.5, memory_gib=1, ssh_keys=[tmp_path / "keys", "ssh-rsa B"])
 
     assert (machine.state, machine.chips, machine.cores) == ("ready", 8, 2.5)
-    sent = {key: value for key, value in json.loads(requests[0].content).items() if value is not None}
+    sent = {key: value for key, value in json.loads(requests[1].content).items() if value is not None}
     keys = ["ssh-ed25519 A", "ssh-rsa B"]
     assert sent == {"name": "box", "gpus": "8", "cpu_milli": 2500, "memory_bytes": 1 << 30, "ssh_keys": keys}
-    assert [request.url.path for request in requests[1:]] == ["/v1/machines/m1"] * 3
+    assert (requests[0].content, requests[1].url.params["quote"]) == (requests[1].content, "q")
+    assert [request.url.path for request in requests[2:]] == ["/v1/machines/m1"] * 3
 
 
 def test_a_private_key_is_not_sent(scripted):

@@ -167,6 +167,15 @@ pub struct SnapshotPrice {
     pub priced: bool,
 }
 
+/// The price of a volume's snapshots, with its sum for a day.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SnapshotEstimate {
+    #[serde(flatten)]
+    pub price: SnapshotPrice,
+    /// All charges of a day with one snapshot, in `day_micro`.
+    pub day_costs: Vec<CostEstimate>,
+}
+
 impl SnapshotPrice {
     /// All charges of a day with one snapshot.
     pub fn day_costs(&self) -> Vec<CostEstimate> {

@@ -3,18 +3,18 @@
 import { Button, Form, Input, InputNumber, Select } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
-import { api, http, type Schema } from '@/api/client';
+import { api, body, http, type Schema } from '@/api/client';
 import { useProjects } from '@/features/tasks/choices';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable, type Column } from '@/ui/DataTable';
-import { DialogButton } from '@/ui/Dialog';
 import { dateTime, duration, milli, MISSING } from '@/ui/format';
 import { required } from '@/ui/forms';
 import { Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { rounded } from './currency';
+import { quoted, QuotedButton, type Quoted } from './QuotedDialog';
 
 const t = texts({
   title: ['Find servers', '查找服务器'],
@@ -26,10 +26,7 @@ const t = texts({
   days: ['Days', '天数'],
   hourly: ['Per hour', '每小时'],
   book: ['Book', '预订'],
-  effect: [
-    (total: string) => `The whole time is charged, used or not: ${total}.`,
-    (total: string) => `无论是否使用，整个时段都将计费：${total}。`,
-  ],
+  effect: ['The whole time is charged, used or not.', '无论是否使用，整个时段都将计费。'],
   free: ['Cancelling is free.', '可免费取消。'],
   fees: [
     (notice: string, late: number, rest: number) =>
@@ -79,12 +76,12 @@ function cancellationTerms({ cancellation }: Terms): string {
   return t.fees(duration(cancellation.notice_s * 1000), cancellation.late_fee_percent, cancellation.fee_percent);
 }
 
-function book(offer: Terms, name: string, project: string): Promise<unknown> {
+async function quoteBooking(offer: Terms, name: string, project: string): Promise<Quoted<unknown>> {
   const { region, pool, servers, currency, cancellation, price_hour_micro: price_hour_micro_max } = offer;
   const start = Date.parse(offer.from);
   const from = start > Date.now() ? offer.from : undefined;
   const duration_s = Math.round((Date.parse(offer.until) - start) / 1000);
-  const body = {
+  const booking = {
     name,
     region,
     pool,
@@ -96,7 +93,10 @@ function book(offer: Terms, name: string, project: string): Promise<unknown> {
     currency,
     cancellation,
   };
-  return http.POST('/v1/bookings', { headers: { 'X-Project': project }, body });
+
+  const request = { headers: { 'X-Project': project }, body: booking };
+  const quote = await body(http.POST('/v1/bookings:quote', request));
+  return quoted(quote, (query) => http.POST('/v1/bookings', { ...request, params: { query } }));
 }
 
 function Offers({ search }: { search: Search }): ReactNode {
@@ -111,13 +111,13 @@ function Offers({ search }: { search: Search }): ReactNode {
   const offers = api.useQuery('get', '/v1/booking-offers', { params: { query } });
   const unreachable = offers.data?.unreachable.join(', ');
   const buy = (offer: Terms): ReactNode => (
-    <DialogButton<{ name: string; project: string }, unknown>
+    <QuotedButton<{ name: string; project: string }, unknown>
       label={t.book}
       title={`${t.book}: ${offer.region} / ${offer.pool}`}
-      description={`${t.effect(price(offer.total_micro, offer.currency))} ${cancellationTerms(offer)}`}
+      description={`${t.effect} ${cancellationTerms(offer)}`}
       button={IN_ROW}
       initialValues={{ project: projects.includes('default') ? 'default' : projects[0] }}
-      onSubmit={({ name, project }) => book(offer, name, project)}
+      ask={({ name, project }) => quoteBooking(offer, name, project)}
     >
       <Form.Item
         name="name"
@@ -129,7 +129,7 @@ function Offers({ search }: { search: Search }): ReactNode {
       <Form.Item name="project" label={common.project} rules={required()}>
         <Select showSearch options={choices(projects)} />
       </Form.Item>
-    </DialogButton>
+    </QuotedButton>
   );
   return (
     <>

@@ -161,7 +161,9 @@ function Groups({ spending, by }: { spending: Spending; by: Grouping }): ReactNo
     <Rows<Item>
       label={groupings.label(by)}
       rows={rows}
-      rowKey={({ project, kind, id, name, user, cost }) => JSON.stringify([project, kind, id, name, user, cost.currency])}
+      rowKey={({ project, kind, id, name, user, cost }) =>
+        JSON.stringify([project, kind, id, name, user, cost.currency])
+      }
       empty={<Notice title={t.empty} />}
       columns={[
         by === 'job' && { title: t.job, cell: (item) => <Job item={item} /> },

@@ -11,9 +11,26 @@ import { roundedUp } from './currency';
 
 const t = texts({
   cost: [(cost: string) => `Costs at most ${cost}.`, (cost: string) => `最高费用：${cost}。`],
-  expected: [
-    (cost: string) => `Expected at today's rates, for one run until the time limit: ${cost}.`,
-    (cost: string) => `按当前单价运行一次直至时限，预计费用：${cost}。`,
+  task: [(cost: string) => `The task costs at most ${cost}.`, (cost: string) => `任务的最高费用：${cost}。`],
+  array: [
+    (count: number, cost: string) => `All ${count} elements cost at most ${cost}.`,
+    (count: number, cost: string) => `全部 ${count} 个子任务的最高费用：${cost}。`,
+  ],
+  home: [
+    (cost: string) => `Its home and snapshots cost up to ${cost}, until the workspace is removed.`,
+    (cost: string) => `主目录及其快照最高${cost}，直至删除工作空间。`,
+  ],
+  replicas: [
+    (cost: string) => `Its replicas cost up to ${cost}, until it is taken down.`,
+    (cost: string) => `副本最高${cost}，直至服务下线。`,
+  ],
+  machine: [
+    (cost: string) => `The machine costs up to ${cost}, until it is deleted.`,
+    (cost: string) => `主机最高${cost}，直至删除。`,
+  ],
+  datasets: [
+    'The datasets that it writes are charged by their size, until they are deleted.',
+    '任务写入的数据集按容量计费，直至删除。',
   ],
   total: [(amount: string) => `${amount} in total`, (amount: string) => `共 ${amount}`],
   day: [(amount: string) => `${amount} a day`, (amount: string) => `每天 ${amount}`],
@@ -38,18 +55,8 @@ export function costsInWords(costs: Schema['CostEstimate'][]): string {
   return costs.map(inWords).join('; ');
 }
 
-/** The parameter that holds a submission to the totals that were shown. */
-export function upTo({ priced, task_costs }: Schema['EstimateView']): string | undefined {
-  if (!priced || !task_costs) return undefined;
-  return task_costs.map(({ currency, total_micro }) => `${currency}:${total_micro}`).join(',');
-}
-
-export function Expected({ estimate: { expected } }: { estimate: Schema['EstimateView'] }): ReactNode {
-  return expected && expected.length > 0 && <span className="muted">{t.expected(costsInWords(expected))}</span>;
-}
-
 /** Why the request would be refused for its price. */
-export function Obstacles({ estimate }: { estimate: Schema['EstimateView'] }): ReactNode {
+function Obstacles({ estimate }: { estimate: Schema['EstimateView'] }): ReactNode {
   const approvals = (
     <Link className="underlined" to="/billing/approvals" target="_blank">
       {t.approvals}
@@ -69,14 +76,35 @@ export function Obstacles({ estimate }: { estimate: Schema['EstimateView'] }): R
   );
 }
 
+type Priced = Schema['EstimateView'] & Partial<Pick<Schema['QuoteView'], 'recurring' | 'plan'>>;
+
+function ceilingInWords({ kind, count, costs, plan }: Priced): string {
+  const most = costsInWords(costs);
+  if (kind === 'array' && count > 1) return t.array(count, most);
+  return plan ? t.task(most) : t.cost(most);
+}
+
+/** The ceiling, the recurring charges, and what would refuse the request. */
+export function Price({ estimate }: { estimate: Priced }): ReactNode {
+  return (
+    <>
+      {estimate.costs.length > 0 && <strong>{ceilingInWords(estimate)}</strong>}
+      {estimate.costs.length === 0 && <span>{estimate.priced ? t.free : t.unpriced}</span>}
+      {estimate.recurring?.map(({ kind, costs }) => (
+        <span key={kind}>{kind === 'datasets' ? t.datasets : t[kind](costsInWords(costs))}</span>
+      ))}
+      <Obstacles estimate={estimate} />
+    </>
+  );
+}
+
+/** The price of a change for which the node has no quote. */
 export function Estimate({ query }: { query: Query<Schema['EstimateView']> }): ReactNode {
   return (
     <Loaded query={query}>
       {(estimate) => (
         <div className="stack" aria-live="polite">
-          {estimate.costs.length > 0 && <strong>{t.cost(costsInWords(estimate.costs))}</strong>}
-          {estimate.costs.length === 0 && <span>{estimate.priced ? t.free : t.unpriced}</span>}
-          <Obstacles estimate={estimate} />
+          <Price estimate={estimate} />
         </div>
       )}
     </Loaded>

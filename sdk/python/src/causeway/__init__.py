@@ -4,11 +4,21 @@ from ._chips import Chip
 from ._extension import Extension
 from ._machines import Machine
 from ._places import Policy, Restrictions
+from ._quotes import QuotedOffer, StartQuote
 from ._spending import Approval, CopyQuote, Cost, Estimate, Quote
 from ._streams import Forward
 from ._table import Spending, TaskRow
 from .client import Client, Document
-from .errors import ApiError, CausewayError, MachineFailed, ServiceFailed, TaskFailed, Unreachable, WaitTimeout
+from .errors import (
+    ApiError,
+    CausewayError,
+    MachineFailed,
+    QuoteDeclined,
+    ServiceFailed,
+    TaskFailed,
+    Unreachable,
+    WaitTimeout,
+)
 from .models import (
     Artifact,
     Booking,
@@ -62,6 +72,8 @@ __all__ = [
     "Policy",
     "Purchase",
     "Quote",
+    "QuoteDeclined",
+    "QuotedOffer",
     "Reason",
     "Refusal",
     "Replica",
@@ -72,6 +84,7 @@ __all__ = [
     "ServiceKey",
     "ServiceUsage",
     "Spending",
+    "StartQuote",
     "Task",
     "TaskFailed",
     "TaskRow",

@@ -10,6 +10,7 @@ from typing import Self
 from urllib.parse import quote
 
 from ._http import Connection, Outage
+from ._quotes import Confirm, start_quoted
 from .errors import ApiError, CausewayError, MachineFailed, WaitTimeout
 from .models import Json
 
@@ -113,6 +114,7 @@ class Machines:
         dry_run: bool = False,
         wait: bool = True,
         timeout: float | None = None,
+        confirm: Confirm | None = None,
     ) -> Machine:
         """Rents a machine, which is charged until it is deleted. `dry_run` only returns its place and price.
 
@@ -121,8 +123,11 @@ class Machines:
         size = _size(gpus, cores, memory_gib, disk_gib)
         body = {"name": name, **size, "image": image, "ssh_keys": _key_lines(ssh_keys), "region": region, "pool": pool}
 
-        machine = Machine.parse(self._connection.call("POST", "/v1/machines", json=body, params={"dry_run": dry_run}))
-        return self._outcome(machine, timeout) if wait and not dry_run else machine
+        if dry_run:
+            return Machine.parse(self._connection.call("POST", "/v1/machines", json=body, params={"dry_run": True}))
+
+        machine = Machine.parse(start_quoted(self._connection, "/v1/machines", body, confirm))
+        return self._outcome(machine, timeout) if wait else machine
 
     def get(self, machine: Machine | str) -> Machine:
         """Asks a machine's region for its state."""

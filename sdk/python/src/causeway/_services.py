@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from ._http import Connection
 from ._inputs import Inputs
+from ._quotes import Confirm, start_quoted
 from ._spending import Estimate, estimate
 from .errors import ServiceFailed, WaitTimeout
 from .models import Json, Service, ServiceKey, ServiceUsage
@@ -41,10 +42,18 @@ class Services:
         """The `base_url` for OpenAI's client."""
         return str(self._connection.http.base_url).rstrip("/") + "/openai/v1"
 
-    def up(self, document: Mapping[str, Any] | str | os.PathLike[str], *, follow_links: bool = False) -> Service:
+    def up(
+        self,
+        document: Mapping[str, Any] | str | os.PathLike[str],
+        *,
+        follow_links: bool = False,
+        confirm: Confirm | None = None,
+    ) -> Service:
         """Uploads the local inputs, and creates or updates the service. It is charged until `down`."""
         resolved = self._resolved(document, follow_links, upload=True)
-        return _changed(self._connection.call("PUT", _path(resolved["name"]), json=resolved))
+        path = _path(resolved["name"])
+        stored = start_quoted(self._connection, path, resolved, confirm, method="PUT", quote_route="/v1/services:quote")
+        return _changed(stored)
 
     def estimate(self, document: Mapping[str, Any] | str | os.PathLike[str], *, follow_links: bool = False) -> Estimate:
         """Returns what `up` would cost each day, at the most replicas. Nothing is uploaded."""

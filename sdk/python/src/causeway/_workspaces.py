@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from ._http import Connection
 from ._inputs import Inputs
+from ._quotes import Confirm, start_quoted
 from ._spending import Estimate, estimate
 from .errors import ApiError, CausewayError, WaitTimeout
 from .models import Json, Workspace
@@ -53,6 +54,7 @@ class Workspaces:
         wait: bool = True,
         timeout: float | None = None,
         follow_links: bool = False,
+        confirm: Confirm | None = None,
         **spec: Any,
     ) -> Workspace:
         """Creates a workspace and its home volume, which is charged until it is deleted, and starts it."""
@@ -60,7 +62,7 @@ class Workspaces:
         idle = {"idle_after_s": spec.pop("idle_after_s", None)}
         body = {"name": name, "size_bytes": size_bytes, "region": region, "pool": pool, "spec": idle}
         body["document"] = self._uploaded(_changed({}, spec), follow_links)
-        created = Workspace.parse(self._connection.call("POST", "/v1/workspaces", json=body))
+        created = Workspace.parse(start_quoted(self._connection, "/v1/workspaces", body, confirm))
         return self._running(created, timeout) if wait else created
 
     def estimate(
@@ -98,16 +100,25 @@ class Workspaces:
             workspace = Workspace.parse(self._connection.call("PUT", _path(name) + "/spec", json=body))
         return workspace
 
-    def extend(self, name: str, seconds: float) -> Workspace:
+    def extend(self, name: str, seconds: float, *, confirm: Confirm | None = None) -> Workspace:
         """Gives a running workspace more time.
 
         If its provider cannot extend the run, it starts again at its limit, and `restarts_for_s` says for how long.
         """
-        return Workspace.parse(self._connection.call("POST", _path(name) + "/extend", json={"by_s": round(seconds)}))
+        body = {"by_s": round(seconds)}
+        return Workspace.parse(start_quoted(self._connection, _path(name) + "/extend", body, confirm))
 
-    def start(self, name: str, *, chips: bool = True, wait: bool = True, timeout: float | None = None) -> Workspace:
+    def start(
+        self,
+        name: str,
+        *,
+        chips: bool = True,
+        wait: bool = True,
+        timeout: float | None = None,
+        confirm: Confirm | None = None,
+    ) -> Workspace:
         """Starts a stopped workspace, or postpones the stop of an idle one."""
-        response = self._connection.call("POST", _path(name) + "/start", json={"without_chips": not chips})
+        response = start_quoted(self._connection, _path(name) + "/start", {"without_chips": not chips}, confirm)
         started = Workspace.parse(response)
         return self._running(started, timeout) if wait else started
 

@@ -31,6 +31,7 @@ from ._merge import Merge
 from ._outputs import save
 from ._places import PlaceCalls
 from ._portable import Names
+from ._quotes import Confirm, is_outdated, quote_parameter, request_quote, start_quoted
 from ._rules import git_commit
 from ._services import Services
 from ._spending import Approvals, Estimate, Quote, estimate, up_to_parameter
@@ -72,6 +73,9 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
 
     Arguments default to CAUSEWAY_ADDR, CAUSEWAY_TOKEN, CAUSEWAY_PROJECT and CAUSEWAY_CA_FILE, and then to the context
     that `login` or `causeway login` saved. A task is given as a `Task`, or by its id, short id or name.
+
+    Each call that starts paid work is held to the node's quote for it. Its `confirm` gets that `StartQuote` first, and
+    the call raises `QuoteDeclined` unless it returns true.
     """
 
     # The names of files that no `workdir` sends.
@@ -158,28 +162,50 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         follow_links: bool = False,
         up_to: Estimate | None = None,
         fresh: bool | None = None,
+        confirm: Confirm | None = None,
     ) -> Task:
         """Uploads the local inputs and submits a task, exactly as in `plan` if that is given.
 
         Paths are relative to the document's file, or to the current folder. Repeating a submission with the same
         `idempotency_key` returns the same task. With `resume`, the task starts from that task's latest checkpoint, or
         from `checkpoint`. `follow_links` sends the targets of links that leave a folder. With `up_to`, a result of
-        `estimate`, the task is charged no more than that, even if prices have risen since.
+        `estimate`, the task is charged no more than that, even if prices have risen since. With `confirm`, it is
+        refused with `plan_changed` if it would start at a higher price than the confirmed offer.
 
         The `workdir` is sent without a checkpoint that `outputs` or `attach` has put there, so that the run starts
         fresh. Any other files in the checkpoint's place are sent, with a warning. `fresh=True` leaves out both kinds,
         and `fresh=False` sends both.
         """
+        has_terms = plan is not None or up_to is not None
+        if has_terms and confirm is not None:
+            raise ValueError("confirm cannot be combined with plan or up_to")
+
         began = time.time()
-        with self._prepared(document, follow_links, fresh, plan) as (resolved, inputs):
-            inputs.upload(self._connection)
-        headers = {"Idempotency-Key": idempotency_key or uuid.uuid4().hex}
-        if commit := git_commit(inputs.code_folder):
-            headers["X-Git-Commit"] = commit
         params = _given(plan=plan and plan.id, resume=resume and self.get(resume).id, checkpoint=_selector(checkpoint))
         params |= up_to_parameter(up_to)
         call = self._connection.call_when_ready if resume else self._connection.call
-        task = Task.parse(call("POST", "/v1/tasks", json=resolved, headers=headers, params=params))
+
+        with self._prepared(document, follow_links, fresh, plan) as (resolved, inputs):
+            # An offer that nobody looks at is not held, so that it blocks no other user during the upload.
+            query = params | {"hold": confirm is not None}
+            quoted = None if has_terms else request_quote(call, "/v1/tasks:quote", resolved, confirm, query)
+            inputs.upload(self._connection)
+
+        headers = {"Idempotency-Key": idempotency_key or uuid.uuid4().hex}
+        if commit := git_commit(inputs.code_folder):
+            headers["X-Git-Commit"] = commit
+
+        def post(terms: Json) -> Task:
+            return Task.parse(call("POST", "/v1/tasks", json=resolved, headers=headers, params=params | terms))
+
+        try:
+            task = post(quote_parameter(quoted))
+        except ApiError as error:
+            if quoted is None or confirm is not None or not is_outdated(error):
+                raise
+            # Tasks that a script submits at once take each other's offers. The ceiling still holds.
+            task = post(up_to_parameter(quoted))
+
         if idempotency_key is None:
             self._submitted[task.id] = began
         _warn(task, task.warnings)
@@ -194,6 +220,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         storage: str | None = None,
         checkpoint: Checkpoint | int | str | None = None,
         fresh: bool = False,
+        confirm: Confirm | None = None,
     ) -> Task:
         """Runs a failed or cancelled task again, from its checkpoint unless `fresh`, and returns the new task.
 
@@ -202,9 +229,17 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         body = _given(max_runtime=max_runtime, memory=memory, storage=storage)
         body |= _given(checkpoint=_selector(checkpoint), fresh=fresh or None)
         # A name moves on to the new task, and the request may be repeated.
-        return Task.parse(self._connection.call_when_ready("POST", _path(self.get(task)) + "/retry", json=body))
+        path = _path(self.get(task)) + "/retry"
+        return Task.parse(start_quoted(self._connection, path, body, confirm, waits_for_files=True))
 
-    def extend(self, task: Task | str, *, by: timedelta | None = None, to: timedelta | None = None) -> Extension:
+    def extend(
+        self,
+        task: Task | str,
+        *,
+        by: timedelta | None = None,
+        to: timedelta | None = None,
+        confirm: Confirm | None = None,
+    ) -> Extension:
         """Gives a task that waits or runs more time: `by` so much, or `to` a whole limit. Its quote grows with it.
 
         Repeating a call with `to` adds nothing.
@@ -216,9 +251,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         seconds = math.ceil((by or to or timedelta()).total_seconds())
         body = {"max_runtime_s": seconds if by is None else self.purchase(found).max_runtime_s + seconds}
 
-        quoted = self._connection.call("POST", _path(found) + "/extend:quote", json=body)
-        raw = self._connection.call("POST", _path(found) + "/extend", json=body, params={"quote": quoted["id"]})
-        extension = Extension.parse(raw)
+        extension = Extension.parse(start_quoted(self._connection, _path(found) + "/extend", body, confirm))
         if extension.cause is not None:
             _warn(found, [f"it continues from its checkpoint, as this run cannot be lengthened: {extension.cause}"])
         return extension
@@ -442,9 +475,9 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         offers = self._connection.call("GET", "/v1/booking-offers", params=params)
         return [BookingOffer.parse(item) for item in offers["items"]]
 
-    def book(self, name: str, offer: BookingOffer) -> Booking:
+    def book(self, name: str, offer: BookingOffer, *, confirm: Confirm | None = None) -> Booking:
         """Buys an offer at no more than its price. The state is `requested` until the provider responds."""
-        return Booking.parse(self._connection.call("POST", "/v1/bookings", json=_new_booking(name, offer)))
+        return Booking.parse(start_quoted(self._connection, "/v1/bookings", _new_booking(name, offer), confirm))
 
     def estimate_booking(self, name: str, offer: BookingOffer) -> Estimate:
         """Returns what `book` would cost, and whether the project's limits allow it."""

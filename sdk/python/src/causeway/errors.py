@@ -45,6 +45,10 @@ class TaskFailed(CausewayError):
         return type(self), (self.task, self.log), self.__dict__
 
 
+class QuoteDeclined(CausewayError):
+    """A call's `confirm` declined its quote. Nothing was started."""
+
+
 class ServiceFailed(CausewayError):
     """A service's version was given up or replaced, or the service is being taken down."""
 

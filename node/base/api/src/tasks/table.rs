@@ -49,6 +49,9 @@ pub struct TaskRow {
     pub metrics: BTreeMap<String, f64>,
     /// The service of which it is a replica.
     pub service: Option<String>,
+    /// The workspace of which it is a start.
+    #[serde(default)]
+    pub workspace: Option<String>,
     /// When its outputs, logs and checkpoints expire, RFC 3339 UTC. Null before its end, while some wait for
     /// their download, and if they were deleted.
     pub results_expire_at: Option<String>,

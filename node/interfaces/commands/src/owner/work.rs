@@ -319,6 +319,7 @@ mod tests {
             parameters: BTreeMap::new(),
             metrics: BTreeMap::new(),
             service: None,
+            workspace: None,
             results_expire_at: None,
             unfetched: Vec::new(),
         }

@@ -5,7 +5,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use node_api::access::Permission;
 use node_api::problem::ApiError;
-use node_api::volume_snapshots::{SnapshotPrice, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView};
+use node_api::volume_snapshots::{SnapshotEstimate, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Service};
 use node_http::state::AppState;
@@ -83,19 +83,20 @@ async fn configure_snapshots(
 #[utoipa::path(post, path = "/v1/volumes/{volume}/snapshots:estimate", tag = "volumes",
     request_body = VolumeSnapshotSettings,
     params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`")),
-    responses((status = 200, description = "The price", body = SnapshotPrice)))]
+    responses((status = 200, description = "The price", body = SnapshotEstimate)))]
 async fn estimate_snapshots(
     State(state): State<AppState>,
     snapshots: Result<Service<Snapshots>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
     Json(change): Json<VolumeSnapshotSettings>,
-) -> Result<Json<SnapshotPrice>, ApiError> {
+) -> Result<Json<SnapshotEstimate>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
     let key = (owner.project.to_owned(), name);
     let Service(snapshots) = snapshots?;
 
-    Ok(Json(snapshots.price(&key, change).await?))
+    let price = snapshots.price(&key, change).await?;
+    Ok(Json(SnapshotEstimate { day_costs: price.day_costs(), price }))
 }
 
 /// Begins to move a volume that no task or service uses, or to return it to a snapshot. It keeps its name.

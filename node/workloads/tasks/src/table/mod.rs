@@ -274,9 +274,13 @@ impl TaskService {
         let readable = entry.as_ref().filter(|_| caller.may(Permission::Outputs, &view.project));
         let kind = entry.as_ref().map(|entry| &entry.record.admission.kind);
         let parameters = document.as_ref().map(|document| parameters::of_document(document, kind));
-        let service = match kind {
-            Some(TaskKind::Replica { service, .. }) => Some(service.clone()),
-            _ => None,
+
+        // A task that waits for its environment has no record yet.
+        let waiting = if entry.is_none() { self.deferred_admission(id)? } else { None };
+        let (service, workspace) = match kind.or(waiting.as_ref().map(|admission| &admission.kind)) {
+            Some(TaskKind::Replica { service, .. }) => (Some(service.clone()), None),
+            Some(TaskKind::Workspace { name }) => (None, Some(name.clone())),
+            _ => (None, None),
         };
 
         let expiry = self.expiry(id).unwrap_or_default();
@@ -290,6 +294,7 @@ impl TaskService {
             parameters: parameters.unwrap_or_default(),
             metrics: readable.map(|entry| metrics::of_task(records, &self.parts.store, entry)).unwrap_or_default(),
             service,
+            workspace,
             results_expire_at: expiry.at,
             unfetched: expiry.unfetched,
             task: view,

@@ -1,10 +1,11 @@
-/** The dialogs that create and resize a machine. Both show the price of a dry run before they order. */
+/** The dialogs that create and resize a machine. Both show the node's price before they order. */
 
 import { useQuery } from '@tanstack/react-query';
 import { Form, Input, InputNumber, Select } from 'antd';
 import { useEffect, useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { body, http, type Schema } from '@/api/client';
+import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { useProjects, useRegions } from '@/features/tasks/choices';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -19,8 +20,8 @@ import { GIB, nameOf, priceOf, sizeOf, words, type Machine } from './machine';
 const t = texts({
   create: ['Create a machine', '创建主机'],
   createEffect: [
-    'It is charged from when it is ready until you delete it. If the provider refuses, the next offer is taken.',
-    '自主机就绪起计费，直至删除。如提供方拒绝，则采用下一个报价。',
+    'It is charged from when it is ready until you delete it. If the provider refuses, the next offer within this price is taken.',
+    '自主机就绪起计费，直至删除。如提供方拒绝，则采用不高于此价格的下一个报价。',
   ],
   resize: ['Resize', '变更配置'],
   resizeEffect: [
@@ -83,8 +84,8 @@ function newSize({ gpus, cores, memory, disk }: Size): Schema['MachineSize'] {
   };
 }
 
-function create(draft: Draft, query = {}): Promise<Machine> {
-  const request = {
+async function quoteMachine(draft: Draft): Promise<Quoted<Machine>> {
+  const machine = {
     ...newSize(draft),
     name: draft.name ?? '',
     image: given(draft.image),
@@ -92,7 +93,27 @@ function create(draft: Draft, query = {}): Promise<Machine> {
     region: draft.region,
     pool: given(draft.pool),
   };
-  return body(http.POST('/v1/machines', { headers: { 'X-Project': draft.project }, params: { query }, body: request }));
+  const request = { headers: { 'X-Project': draft.project }, body: machine };
+  const create = (query: object): Promise<Machine> =>
+    body(http.POST('/v1/machines', { ...request, params: { query } }));
+  const quote = await body(http.POST('/v1/machines:quote', request));
+
+  // Only a dry run has the size that the offer's pool chooses, and the price while it is stopped.
+  const preview = await create({ ...DRY_RUN, quote: quote.id });
+  return quoted(quote, create, <Preview machine={preview} />);
+}
+
+function Preview({ machine }: { machine: Machine }): ReactNode {
+  return (
+    <Facts
+      items={[
+        [words.place, `${machine.region} / ${machine.pool}`],
+        [words.price, priceOf(machine)],
+        [t.leadTime, machine.lead_time_s != null && duration(machine.lead_time_s * 1000)],
+        [words.size, sizeOf(machine), 'line'],
+      ]}
+    />
+  );
 }
 
 function resize({ id, project }: Machine, size: Size, query = {}): Promise<Machine> {
@@ -100,20 +121,11 @@ function resize({ id, project }: Machine, size: Size, query = {}): Promise<Machi
   return body(http.PATCH('/v1/machines/{machine}', { headers: { 'X-Project': project }, params, body: newSize(size) }));
 }
 
-interface QuoteProps {
-  /** Tells this dialog's dry runs from those of others. */
-  subject: string;
-  /** Whether the form has enough for a dry run. */
-  isComplete: (draft: Draft) => boolean;
-  /** The error if it is submitted without that. By default, other fields report it. */
-  incomplete?: string;
-  dryRun: (draft: Draft) => Promise<Machine>;
-}
-
-/** The offer for the form's current values. The form cannot be submitted while that is awaited. */
-function Quote({ subject, isComplete, incomplete, dryRun }: QuoteProps): ReactNode {
-  const draft = Form.useWatch<Draft | undefined>([]) ?? {};
-  const typed = JSON.stringify(draft);
+/** The dry run of the form's current size. The form cannot be submitted while that is awaited. */
+function Resized({ machine }: { machine: Machine }): ReactNode {
+  const size = Form.useWatch<Size | undefined>([]) ?? {};
+  const isComplete = Object.values(newSize(size)).some(Boolean);
+  const typed = JSON.stringify(size);
   const [settled, setSettled] = useState(typed);
   useEffect(() => {
     const timer = setTimeout(() => setSettled(typed), TYPING_MS);
@@ -121,38 +133,28 @@ function Quote({ subject, isComplete, incomplete, dryRun }: QuoteProps): ReactNo
   }, [typed]);
 
   const quote = useQuery({
-    queryKey: ['machine-quote', subject, typed],
-    queryFn: () => dryRun(draft),
-    enabled: isComplete(draft) && settled === typed,
+    queryKey: ['machine-quote', machine.id, typed],
+    queryFn: () => resize(machine, size, DRY_RUN),
+    enabled: isComplete && settled === typed,
     retry: false,
-    // The order refreshes all other queries. This one would then be refused, since the name is taken.
+    // The order refreshes all other queries. This one would then be refused, since the machine is changing.
     staleTime: 'static',
     gcTime: 0,
   });
-  const isAwaited = isComplete(draft) && quote.isPending;
+  const isAwaited = isComplete && quote.isPending;
 
   // A refused dry run does not block the form: only the order itself requests an approval.
   const validator = (): Promise<void> => {
     if (isAwaited) return Promise.reject(new Error(t.checkPrice));
-    return incomplete && !isComplete(draft) ? Promise.reject(new Error(incomplete)) : Promise.resolve();
+    return isComplete ? Promise.resolve() : Promise.reject(new Error(t.noChange));
   };
 
-  const offer = quote.data;
   return (
     <Form.Item name="quote" rules={[{ validator }]}>
       <Outcome>
         {isAwaited && <span className="muted">{t.asking}</span>}
         <ErrorAlert error={quote.error} />
-        {offer && (
-          <Facts
-            items={[
-              [words.place, `${offer.region} / ${offer.pool}`],
-              [words.price, priceOf(offer)],
-              [t.leadTime, offer.lead_time_s != null && duration(offer.lead_time_s * 1000)],
-              [words.size, sizeOf(offer), 'line'],
-            ]}
-          />
-        )}
+        {quote.data && <Preview machine={quote.data} />}
       </Outcome>
     </Form.Item>
   );
@@ -215,11 +217,6 @@ function DraftFields({ projects }: { projects: string[] }): ReactNode {
       <Form.Item name="keys" label={t.keys} extra={t.keysHelp} rules={[{ validator: refusePrivateKey }]}>
         <Input.TextArea rows={2} className="mono" spellCheck={false} />
       </Form.Item>
-      <Quote
-        subject="new"
-        isComplete={({ name = '', keys = '' }) => NAME.test(name) && !PRIVATE_KEY.test(keys)}
-        dryRun={(draft) => create(draft, DRY_RUN)}
-      />
     </>
   );
 }
@@ -227,7 +224,7 @@ function DraftFields({ projects }: { projects: string[] }): ReactNode {
 export function CreateMachine(): ReactNode {
   const projects = useProjects('machines').data ?? [];
   return (
-    <DialogButton<Draft, Machine>
+    <QuotedButton<Draft, Machine>
       label={t.create}
       title={t.create}
       confirm={common.create}
@@ -235,10 +232,10 @@ export function CreateMachine(): ReactNode {
       width={600}
       button={{ type: 'primary', disabled: projects.length === 0 }}
       initialValues={{ project: projects[0] }}
-      onSubmit={(draft) => create(draft)}
+      ask={quoteMachine}
     >
       <DraftFields projects={projects} />
-    </DialogButton>
+    </QuotedButton>
   );
 }
 
@@ -253,12 +250,7 @@ export function ResizeMachine({ machine }: { machine: Machine }): ReactNode {
       onSubmit={(size) => resize(machine, size)}
     >
       <SizeFields current={machine.size} />
-      <Quote
-        subject={machine.id}
-        isComplete={(size) => Object.values(newSize(size)).some(Boolean)}
-        incomplete={t.noChange}
-        dryRun={(size) => resize(machine, size, DRY_RUN)}
-      />
+      <Resized machine={machine} />
     </DialogButton>
   );
 }

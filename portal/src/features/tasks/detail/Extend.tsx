@@ -1,13 +1,11 @@
 /** The button that gives a waiting or running task more time, with the quote for it. */
 
-import { useQuery } from '@tanstack/react-query';
 import { Alert, Button, Form, InputNumber } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { body, http, type Schema } from '@/api/client';
 import { roundedUp } from '@/features/billing/currency';
-import { Estimate } from '@/features/billing/Estimate';
+import { quoted, QuotedDialog, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
-import { Dialog } from '@/ui/Dialog';
 import { duration } from '@/ui/format';
 import { required } from '@/ui/forms';
 import { usePurchase } from '../document';
@@ -27,7 +25,6 @@ const t = texts({
   unit: ['hours', '小时'],
   limit: [(time: string) => `The time limit becomes ${time}.`, (time: string) => `运行时限将变为 ${time}。`],
   added: [(cost: string) => `The added time costs ${cost}.`, (cost: string) => `新增时间的费用为 ${cost}。`],
-  unquoted: ['Wait for the quote, and confirm again.', '请等待报价显示后再次确认。'],
   same_run: ['The run goes on without a restart.', '本次运行将继续，无需重启。'],
   next_run: ['The task has the new limit when it starts.', '任务启动时将使用新的时限。'],
   further_run: [
@@ -41,40 +38,40 @@ type Extended = Schema['TaskExtensionView'];
 function ExtendDialog({ id, limitS, onClose }: { id: string; limitS: number; onClose: () => void }): ReactNode {
   // The request has the whole limit, counted from the one at the opening, so a second click adds nothing.
   const [fromS] = useState(limitS);
-  const [hours, setHours] = useState(DEFAULT_HOURS);
-  const request = { max_runtime_s: fromS + Math.round(hours * HOUR_S) };
 
-  const quote = useQuery({
-    queryKey: ['task-extension-quote', id, request],
-    queryFn: () => body(http.POST('/v1/tasks/{id}/extend:quote', { params: { path: { id } }, body: request })),
-    gcTime: 0,
-  });
-  const extend = async (): Promise<Extended> => {
-    if (!quote.data) throw quote.error ?? new Error(t.unquoted);
-    const params = { path: { id }, query: { quote: quote.data.id } };
-    return body(http.POST('/v1/tasks/{id}/extend', { params, body: request }));
+  const ask = async ({ hours }: { hours: number }): Promise<Quoted<Extended>> => {
+    const path = { id };
+    const request = { max_runtime_s: fromS + Math.round(hours * HOUR_S) };
+    const quote = await body(http.POST('/v1/tasks/{id}/extend:quote', { params: { path }, body: request }));
+
+    const added = quote.expected?.[0];
+    const details = (
+      <>
+        {added && <span>{t.added(roundedUp(added.total_micro, added.currency))}</span>}
+        <span>{t.limit(duration(request.max_runtime_s * 1000))}</span>
+      </>
+    );
+    const extend = (query: { quote: string }): Promise<Extended> =>
+      body(http.POST('/v1/tasks/{id}/extend', { params: { path, query }, body: request }));
+    return quoted(quote, extend, details);
   };
-  const newLimit = t.limit(duration(request.max_runtime_s * 1000));
-  const added = quote.data?.expected?.[0];
 
   return (
-    <Dialog<{ hours: number }, Extended>
+    <QuotedDialog<{ hours: number }, Extended>
       title={t.title}
       description={t.what}
       confirm={t.extend}
       initialValues={{ hours: DEFAULT_HOURS }}
-      onSubmit={extend}
+      ask={ask}
       onClose={onClose}
       result={({ effect, cause }) => (
         <Alert showIcon type={effect === 'further_run' ? 'warning' : 'success'} title={t[effect]} description={cause} />
       )}
     >
-      <Form.Item name="hours" label={t.hours} extra={newLimit} rules={required()}>
-        <InputNumber<number> min={0.1} suffix={t.unit} onChange={(value) => setHours(value ?? 0)} />
+      <Form.Item name="hours" label={t.hours} rules={required()}>
+        <InputNumber min={0.1} suffix={t.unit} />
       </Form.Item>
-      {added && <p>{t.added(roundedUp(added.total_micro, added.currency))}</p>}
-      <Estimate query={quote} />
-    </Dialog>
+    </QuotedDialog>
   );
 }
 

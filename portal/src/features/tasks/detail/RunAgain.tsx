@@ -3,27 +3,29 @@
 import { Button, Form, Input, Select } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { useNavigate } from 'react-router';
-import { idempotencyKey } from '@/api/client';
+import { api, idempotencyKey } from '@/api/client';
+import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
-import { DialogButton } from '@/ui/Dialog';
 import { bytes, dateTime } from '@/ui/format';
 import { useCheckpoints } from '../choices';
-import { canResume, defaultStart, rerun, retry, type Start } from '../commands';
+import { canResume, copyOf, defaultStart, quoteRetry, quoteTask, submit, type Start } from '../commands';
 import { useSpec } from '../document';
-import { isDeferred, taskPath, type Task } from '../task';
+import { hasEnded, isDeferred, taskPath, type Task } from '../task';
+import { StartWorkspace } from '../workspaces/Start';
 
 const t = texts({
   rerun: ['Rerun', '重新运行'],
   retry: ['Retry', '重试'],
   what: [
-    'A new task is submitted in the same project, with the same document and inputs, and is charged at current prices.',
-    '将以相同的文档和输入在原项目中提交一个新任务，并按当前价格计费。',
+    'A new task is submitted in the same project, with the same document and inputs.',
+    '将以相同的文档和输入在原项目中提交一个新任务。',
   ],
   elements: ['Retry elements', '重试子任务'],
   elementsWhat: [
     'The failed and cancelled elements run again, from their checkpoints if they have any.',
     '失败和已取消的子任务将重新运行；如有检查点，则从检查点继续。',
   ],
+  workspace: ['Start workspace', '启动工作空间'],
   submitted: ['Task submitted', '任务已提交'],
   edit: ['Edit and rerun', '修改后运行'],
   editAll: ['Edit and rerun the sweep', '修改后运行整批任务'],
@@ -76,36 +78,42 @@ export function EditAndRerun({ task }: { task: Task }): ReactNode {
   );
 }
 
-export function RunAgain({ task }: { task: Task }): ReactNode {
+function RunTaskAgain({ task }: { task: Task }): ReactNode {
   const navigate = useNavigate();
   const [key] = useState(idempotencyKey);
   const isRetry = !isDeferred(task) && task.runs > 0 && ['failed', 'cancelled'].includes(task.state);
-  const submit = async ({ start, ...limits }: Values): Promise<void> => {
+  const show = (next: Task): unknown => navigate(taskPath(next.id));
+
+  const askRetry = ({ start, ...limits }: Values): Promise<Quoted<unknown>> => {
     const changes = {
       ...Object.fromEntries(Object.entries(limits).filter(([, value]) => value?.trim())),
       ...(start === 'fresh' ? { fresh: true } : start !== 'latest' && { checkpoint: start }),
     };
-    const next = await (isRetry ? retry(task, key, changes) : rerun(task, key, start));
-    await navigate(taskPath(next.id));
+    return quoteRetry(task, key, changes, show);
   };
+  const askRerun = async ({ start }: Values): Promise<Quoted<unknown>> => {
+    const copy = await copyOf(task, start);
+    return quoted(await quoteTask(copy), (query) => submit(copy, `${key}-${task.id}`, query).then(show));
+  };
+
   return (
     <>
       <EditAndRerun task={task} />
       {Boolean(task.array?.states.failed ?? task.array?.states.cancelled) && (
-        <DialogButton
+        <QuotedButton
           label={t.elements}
           title={t.elements}
           description={t.elementsWhat}
-          onSubmit={() => retry(task, idempotencyKey())}
+          ask={() => quoteRetry(task, idempotencyKey(), {})}
         />
       )}
-      <DialogButton
+      <QuotedButton
         label={isRetry ? t.retry : t.rerun}
         title={isRetry ? t.retry : t.rerun}
         button={{ type: isRetry && task.state === 'cancelled' ? 'primary' : 'default' }}
         description={t.what}
         done={t.submitted}
-        onSubmit={submit}
+        ask={isRetry ? askRetry : askRerun}
       >
         <StartField task={task} />
         {isRetry &&
@@ -114,7 +122,17 @@ export function RunAgain({ task }: { task: Task }): ReactNode {
               <Input autoComplete="off" placeholder={t.same(example)} />
             </Form.Item>
           ))}
-      </DialogButton>
+      </QuotedButton>
     </>
   );
+}
+
+/** A copy of a workspace's or a service's task would be charged, but neither listed nor stopped with them. */
+export function RunAgain({ task }: { task: Task }): ReactNode {
+  const row = api.useQuery('get', '/v1/tasks/{id}/row', { params: { path: { id: task.id } } }).data;
+  if (!row || row.service) return null;
+  if (!row.workspace) return <RunTaskAgain task={task} />;
+
+  const workspace = { project: task.project ?? 'default', name: row.workspace };
+  return hasEnded(task) && <StartWorkspace workspace={workspace} hasChips={row.chip_milli > 0} label={t.workspace} />;
 }

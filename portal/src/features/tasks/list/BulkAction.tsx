@@ -4,10 +4,11 @@ import { Alert, Button } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { Link } from 'react-router';
 import { idempotencyKey } from '@/api/client';
+import { quoted, QuotedDialog, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { Dialog } from '@/ui/Dialog';
-import { ErrorDetail, errorTitle } from '@/ui/states';
-import { cancel, rerun } from '../commands';
+import { ErrorAlert, ErrorDetail, errorTitle } from '@/ui/states';
+import { cancel, copyOf, quoteTask, submit } from '../commands';
 import { taskPath, type Task } from '../task';
 
 const tasks = (count: number): string => (count === 1 ? '1 task' : `${count} tasks`);
@@ -20,8 +21,8 @@ const t = texts({
     '程序将被终止，已使用的时间照常计费。此操作无法撤销。',
   ],
   rerunWhat: [
-    'Each is submitted as a new task in its project, with the same document and inputs, and is charged at current prices. One that has not succeeded starts from its checkpoint.',
-    '每个任务将以相同的文档和输入在原项目中重新提交，并按当前价格计费。未成功的任务将从其检查点继续。',
+    'Each is submitted as a new task in its project, with the same document and inputs. One that has not succeeded starts from its checkpoint.',
+    '每个任务将以相同的文档和输入在原项目中重新提交。未成功的任务将从其检查点继续。',
   ],
   cancelDone: [(count: number) => `Cancelled ${tasks(count)}`, (count: number) => `已取消 ${count} 个任务`],
   rerunDone: [(count: number) => `Submitted ${tasks(count)}`, (count: number) => `已提交 ${count} 个任务`],
@@ -48,6 +49,32 @@ async function applyToAll(all: Task[], action: (task: Task) => Promise<unknown>)
   return failures;
 }
 
+/** Quotes a copy of each task. `run` starts one of them at its quote, or fails as its quote did. */
+async function quoteCopies(
+  all: Task[],
+  key: string,
+): Promise<{ terms: ReactNode; isEmpty: boolean; run: (task: Task) => Promise<unknown> }> {
+  const copies = new Map<Task, Quoted<unknown>>();
+  const failures = await applyToAll(all, async (task) => {
+    const copy = await copyOf(task);
+    const quote = await quoteTask(copy, { hold: false });
+    copies.set(
+      task,
+      quoted(quote, (query) => submit(copy, `${key}-${task.id}`, query)),
+    );
+  });
+  const errorOf = (task: Task): unknown => failures.find((failure) => failure.task === task)?.error;
+
+  const terms = all.map((task) => (
+    <section key={task.id} className="stack">
+      <h3>{task.name}</h3>
+      {copies.get(task)?.terms ?? <ErrorAlert error={errorOf(task)} />}
+    </section>
+  ));
+  const run = (task: Task): Promise<unknown> => copies.get(task)?.start?.() ?? Promise.reject(errorOf(task) as Error);
+  return { terms, isEmpty: copies.size === 0, run };
+}
+
 export type Verb = 'cancel' | 'rerun';
 
 export function BulkButton({ verb, count, onClick }: { verb: Verb; count: number; onClick: () => void }): ReactNode {
@@ -70,8 +97,8 @@ interface BulkDialogProps {
 
 export function BulkDialog({ verb, tasks: all, onDone, onClose }: BulkDialogProps): ReactNode {
   const [key] = useState(idempotencyKey);
-  const run = async (): Promise<Failure[]> => {
-    const failures = await applyToAll(all, verb === 'cancel' ? cancel : (task) => rerun(task, key));
+  const apply = async (action: (task: Task) => Promise<unknown>): Promise<Failure[]> => {
+    const failures = await applyToAll(all, action);
     onDone(all.filter((task) => !failures.some((failure) => failure.task === task)));
     return failures;
   };
@@ -93,9 +120,20 @@ export function BulkDialog({ verb, tasks: all, onDone, onClose }: BulkDialogProp
       ))}
     </div>
   );
+  const title = t[verb](all.length);
+  const dialog = { title, confirm: title, result: report, onClose };
+
+  if (verb === 'rerun') {
+    const ask = async (): Promise<Quoted<Failure[]>> => {
+      const { terms, isEmpty, run } = await quoteCopies(all, key);
+      return { terms, start: isEmpty ? undefined : () => apply(run) };
+    };
+    return <QuotedDialog {...dialog} description={t.rerunWhat} ask={ask} />;
+  }
+
   const description = (
     <div className="stack">
-      {t[`${verb}What`]}
+      {t.cancelWhat}
       <ul className="task-names" tabIndex={0}>
         {all.map((task) => (
           <li key={task.id}>{task.name}</li>
@@ -103,16 +141,5 @@ export function BulkDialog({ verb, tasks: all, onDone, onClose }: BulkDialogProp
       </ul>
     </div>
   );
-  const title = t[verb](all.length);
-  return (
-    <Dialog
-      title={title}
-      confirm={title}
-      danger={verb === 'cancel'}
-      description={description}
-      onSubmit={run}
-      result={report}
-      onClose={onClose}
-    />
-  );
+  return <Dialog {...dialog} danger description={description} onSubmit={() => apply(cancel)} />;
 }

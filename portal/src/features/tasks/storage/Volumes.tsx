@@ -95,13 +95,8 @@ function perDay({ price_hour_micro, currency }: Volume): string {
   return price_hour_micro ? money(price_hour_micro * 24, currency) : t.free;
 }
 
-/** Adds up the amounts of each currency, for a day with one snapshot. */
 function snapshotsPerDay(costs: Schema['CostEstimate'][]): string {
-  const sums = new Map<string, number>();
-  for (const { currency, day_micro, total_micro } of costs) {
-    sums.set(currency, (sums.get(currency) ?? 0) + day_micro + total_micro);
-  }
-  const amounts = [...sums].map(([currency, micro]) => money(micro, currency));
+  const amounts = costs.map(({ currency, day_micro }) => money(day_micro, currency));
   return `${t.snapshotPrice}: ${amounts.join(', ') || t.free}`;
 }
 
@@ -115,7 +110,7 @@ function SnapshotQuote({ volume: { project, name } }: { volume: Volume }): React
   return (
     <>
       <ErrorAlert error={error} />
-      {data && <p aria-live="polite">{snapshotsPerDay([...data.rent, ...data.later_egress, ...(data.task ?? [])])}</p>}
+      {data && <p aria-live="polite">{snapshotsPerDay(data.day_costs)}</p>}
     </>
   );
 }

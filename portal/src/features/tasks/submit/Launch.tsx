@@ -1,12 +1,10 @@
 /** The last step for a workspace or a service: its price, and the button that starts it. */
 
-import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { App, Form, InputNumber } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, send, type Schema } from '@/api/client';
-import { Estimate } from '@/features/billing/Estimate';
+import { quoted, QuotedButton, type Quote, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
-import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
 import { Warning } from './Cautions';
 import type { Draft } from './draft';
@@ -51,9 +49,6 @@ interface Home {
 
 const HOME: Home = { gib: 20, idle: 60 };
 
-/** Creating the object refreshes all other queries, and would have these refused because its name is taken. */
-const QUOTE = { placeholderData: keepPreviousData, staleTime: 'static', gcTime: 0 } as const;
-
 function newWorkspace(draft: Draft, { gib, idle }: Home): Schema['NewWorkspace'] {
   return {
     name: draft.string(['name']),
@@ -63,44 +58,33 @@ function newWorkspace(draft: Draft, { gib, idle }: Home): Schema['NewWorkspace']
   };
 }
 
-function HomeFields({ draft, project }: Pick<LaunchProps, 'draft' | 'project'>): ReactNode {
-  const gib = Form.useWatch<number | null>('gib');
-  const request = newWorkspace(draft, { ...HOME, gib: gib || HOME.gib });
-  const estimate = useQuery({
-    queryKey: ['workspace-estimate', project, request],
-    queryFn: () => body(http.POST('/v1/workspaces:estimate', { headers: { 'X-Project': project }, body: request })),
-    ...QUOTE,
-  });
-  return (
-    <>
-      <Form.Item name="gib" label={t.size} rules={required()}>
-        <InputNumber min={0.001} suffix="GiB" />
-      </Form.Item>
-      <Form.Item name="idle" label={t.idle} extra={t.never} rules={required()}>
-        <InputNumber min={0} suffix={t.minutes} />
-      </Form.Item>
-      <Estimate query={estimate} />
-    </>
-  );
-}
-
 export function LaunchWorkspace({ draft, project, disabled, onStarted }: LaunchProps): ReactNode {
-  const create = async (home: Home): Promise<void> => {
-    await http.POST('/v1/workspaces', { headers: { 'X-Project': project }, body: newWorkspace(draft, home) });
-    onStarted(`/tasks/workspaces?${new URLSearchParams({ project })}`);
+  const ask = async (home: Home): Promise<Quoted<void>> => {
+    const request = { headers: { 'X-Project': project }, body: newWorkspace(draft, home) };
+    const quote = await body(http.POST('/v1/workspaces:quote', request));
+
+    return quoted(quote, async (query) => {
+      await http.POST('/v1/workspaces', { ...request, params: { query } });
+      onStarted(`/tasks/workspaces?${new URLSearchParams({ project })}`);
+    });
   };
   return (
-    <DialogButton
+    <QuotedButton
       label={t.price}
       title={`${t.create} ${draft.string(['name'])}`}
       description={t.createEffect}
       confirm={t.create}
       button={{ type: 'primary', size: 'large', disabled }}
       initialValues={HOME}
-      onSubmit={create}
+      ask={ask}
     >
-      <HomeFields draft={draft} project={project} />
-    </DialogButton>
+      <Form.Item name="gib" label={t.size} rules={required()}>
+        <InputNumber min={0.001} suffix="GiB" />
+      </Form.Item>
+      <Form.Item name="idle" label={t.idle} extra={t.never} rules={required()}>
+        <InputNumber min={0} suffix={t.minutes} />
+      </Form.Item>
+    </QuotedButton>
   );
 }
 
@@ -111,15 +95,6 @@ async function sendService<T>(method: string, path: string, draft: Draft, projec
   const headers = { 'Content-Type': 'application/yaml', 'X-Project': project };
   const response = await send(path, { method, headers, body: document.text });
   return response.json() as Promise<T>;
-}
-
-function ServicePrice({ draft, project }: Pick<LaunchProps, 'draft' | 'project'>): ReactNode {
-  const estimate = useQuery({
-    queryKey: ['service-estimate', project, { text: draft.text }],
-    queryFn: () => sendService<Schema['EstimateView']>('POST', '/v1/services:estimate', draft, project),
-    ...QUOTE,
-  });
-  return <Estimate query={estimate} />;
 }
 
 export function LaunchService({
@@ -134,22 +109,24 @@ export function LaunchService({
   const isUpdate = name === edited;
   const verb = isUpdate ? t.update : t.start;
 
-  const start = async (): Promise<void> => {
+  const start = async (query: { quote: string }): Promise<void> => {
     const path = `/services/${encodeURIComponent(name)}`;
-    const { warnings = [] } = await sendService<Schema['ServiceView']>('PUT', `/v1${path}`, draft, project);
+    const route = `/v1${path}?${new URLSearchParams(query)}`;
+    const { warnings = [] } = await sendService<Schema['ServiceView']>('PUT', route, draft, project);
     for (const text of warnings) notification.warning({ title: <Warning text={text} />, duration: 0 });
     onStarted(`/tasks${path}?${new URLSearchParams({ project })}`);
   };
+  const ask = async (): Promise<Quoted<void>> =>
+    quoted(await sendService<Quote>('POST', '/v1/services:quote', draft, project), start);
+
   return (
-    <DialogButton
+    <QuotedButton
       label={t.price}
       title={`${verb} ${name}`}
       description={isUpdate ? t.updateEffect : t.startEffect}
       confirm={verb}
       button={{ type: 'primary', size: 'large', disabled }}
-      onSubmit={start}
-    >
-      <ServicePrice draft={draft} project={project} />
-    </DialogButton>
+      ask={ask}
+    />
   );
 }

@@ -1,42 +1,30 @@
-/** A plan's offers and refusals, from which the task is submitted. */
+/** A task's quote with all offers and refusals, from which it is submitted. */
 
-import { useMutation } from '@tanstack/react-query';
-import { Alert, Button, Modal } from 'antd';
-import { useRef, type ReactNode } from 'react';
-import type { Schema } from '@/api/client';
-import { ApiError } from '@/api/error';
-import { costsInWords, Expected, Obstacles, upTo } from '@/features/billing/Estimate';
+import { Alert } from 'antd';
+import type { ReactNode } from 'react';
+import { idempotencyKey, type Schema } from '@/api/client';
+import { Offer, quoted, QuotedDialog, type Quote, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { bytes, duration, number } from '@/ui/format';
 import { Facts } from '@/ui/Page';
-import { ErrorAlert } from '@/ui/states';
-import { submit, type Submitted } from '../commands';
+import { quoteTask, submit, type Submission, type Submitted } from '../commands';
 import { Ranking } from '../placement/Ranking';
 import { Refusals } from '../placement/Refusals';
 import { firmnessLabel } from '../placement/texts';
 import { Purchase } from '../Purchase';
 import { ReasonAlert } from '../ReasonAlert';
-import { useNow } from '../task';
 
 const t = texts({
   title: [(name: string) => `Offers for ${name}`, (name: string) => `${name} 的报价`],
-  back: ['Back to editing', '返回编辑'],
   runIn: [(region: string) => `Run in ${region}`, (region: string) => `在 ${region} 运行`],
   queue: ['Submit and wait', '仍然提交并排队'],
   submit: ['Submit', '提交'],
+  submitted: ['Task submitted', '任务已提交'],
   deferred: [
     'These are the offers for one run at present. Each run is placed when its turn comes.',
     '以下是单次运行的当前报价。每次运行将在轮到它时另行调度。',
   ],
-  again: ['Ask again', '重新询价'],
-  held: [(time: string) => `Held for ${time}`, (time: string) => `报价保留 ${time}`],
-  expired: ['These offers have expired.', '这些报价已过期。'],
   best: ['Best offer', '最优报价'],
-  taskAtMost: [(cost: string) => `The task costs at most ${cost}.`, (cost: string) => `任务的最高费用：${cost}。`],
-  arrayAtMost: [
-    (count: number, cost: string) => `All ${count} elements cost at most ${cost}.`,
-    (count: number, cost: string) => `全部 ${count} 个子任务的最高费用：${cost}。`,
-  ],
   charged: ['You pay only for the time that it runs.', '仅按实际运行时间计费。'],
   withBuild: [
     'The total includes building its environment, if that is needed.',
@@ -59,22 +47,14 @@ const t = texts({
   ],
 });
 
-export interface Proposal {
-  plan: Schema['PricedPlanView'];
-  estimate: Schema['EstimateView'];
-  document: Schema['TaskSpec'];
-  project: string;
-  /** The task from whose checkpoint it starts. */
-  resume?: string;
-  /** By the browser's clock, which may differ from the node's. */
-  receivedAt: number;
-  /** The idempotency key of its submission. */
-  key: string;
+interface OffersProps {
+  quote: Quote;
+  plan: Schema['PlanView'];
+  submission: Submission;
 }
 
-function Offers({ proposal: { plan, estimate, document } }: { proposal: Proposal }): ReactNode {
+function Offers({ quote, plan, submission: { document, from } }: OffersProps): ReactNode {
   const best = plan.feasible && plan.offers.find((offer) => offer.chosen);
-  const total = costsInWords(estimate.costs);
   const candidates = plan.offers.map((offer) => ({
     ...offer,
     answer: offer === best ? 'chosen' : 'offered',
@@ -90,18 +70,15 @@ function Offers({ proposal: { plan, estimate, document } }: { proposal: Proposal
     ],
   }));
   return (
-    <>
-      {!plan.feasible && plan.reason && <ReasonAlert reason={plan.reason} failed={!plan.reason.retryable} />}
-      {total && (
-        <div className="two-lines">
-          <strong className="plan-price">
-            {document.array ? t.arrayAtMost(estimate.count, total) : t.taskAtMost(total)}
-          </strong>
-          <small className="muted">
-            {t.charged} {document.environment && t.withBuild}
-          </small>
-        </div>
+    <div className="stack plan-offers" tabIndex={0}>
+      {quote.costs.length > 0 && (
+        <small className="muted">
+          {t.charged} {document.environment && t.withBuild}
+        </small>
       )}
+      {document.array && <Alert type="info" showIcon title={t.deferred} />}
+      {from.resume && <Alert type="info" showIcon title={t.resumed} />}
+      {!plan.feasible && plan.reason && <ReasonAlert reason={plan.reason} failed={!plan.reason.retryable} />}
       {best && (
         <Facts
           items={[
@@ -110,96 +87,51 @@ function Offers({ proposal: { plan, estimate, document } }: { proposal: Proposal
           ]}
         />
       )}
-      <Obstacles estimate={estimate} />
       {plan.purchase && <Purchase purchase={{ ...plan.purchase, price: undefined }} />}
       <details className="plan-details" open={!best}>
         <summary>{t.all}</summary>
         <div className="stack">
-          <Expected estimate={estimate} />
+          <Offer quote={quote} />
           <Ranking candidates={candidates} weights={plan.weights} />
           <Refusals refusals={plan.refusals} clauses={plan.clauses} />
           {Boolean(plan.unasked) && <small className="muted">{t.unasked(plan.unasked ?? 0)}</small>}
         </div>
       </details>
-    </>
+    </div>
   );
 }
 
+function verbOf({ offer, plan }: Quote): string {
+  if (offer && offer.held_for_s > 0) return t.runIn(offer.region);
+  return plan?.feasible === false ? t.queue : t.submit;
+}
+
 interface PlanDialogProps {
-  proposal: Proposal;
-  /** The state of the request for a new plan. */
-  asking: { isPending: boolean; error: unknown };
-  onAskAgain: () => void;
+  submission: Submission;
   onSubmitted: (task: Submitted) => void;
   onClose: () => void;
 }
 
-export function PlanDialog({ proposal, asking, onAskAgain, onSubmitted, onClose }: PlanDialogProps): ReactNode {
-  const { plan, estimate, document, project, resume, key } = proposal;
-  // No offer is held for an array, or for a task that waits for others or for its environment.
-  const isDeferred = Boolean(
-    document.array ||
-    document.environment ||
-    document.after?.length ||
-    document.after_any?.length ||
-    document.inputs?.some(({ from }) => from?.startsWith('task:')),
-  );
-  const best = !isDeferred && !resume && plan.feasible && plan.offers.find((offer) => offer.chosen);
-  const run = useMutation({
-    mutationFn: (id: string) =>
-      submit(document, project, key, { ...(best ? { plan: id } : { resume }), up_to: upTo(estimate) }),
-    onSuccess: onSubmitted,
-    onError: () => void (sent.current = false),
-  });
-  // The button's loading state begins only with the next render.
-  const sent = useRef(false);
-  const send = (): void => {
-    if (!sent.current) run.mutate(plan.id);
-    sent.current = true;
+export function PlanDialog({ submission, onSubmitted, onClose }: PlanDialogProps): ReactNode {
+  const ask = async (): Promise<Quoted<void>> => {
+    const quote = await quoteTask(submission);
+    const { plan } = quote;
+    const key = idempotencyKey();
+
+    const offers = plan && <Offers quote={quote} plan={plan} submission={submission} />;
+    const { terms, start } = quoted(quote, (query) => submit(submission, key, query).then(onSubmitted), offers);
+    const canRun = !plan || plan.feasible || plan.reason?.retryable;
+    return { terms, start: canRun ? start : undefined, confirm: verbOf(quote) };
   };
 
-  const error = run.variables === plan.id ? run.error : null;
-  const secondsLeft = Math.ceil(plan.held_for_s - (useNow(true) - proposal.receivedAt) / 1000);
-  // If the response was lost, only the same request can tell whether the task exists.
-  const isInDoubt = run.isPending || (error instanceof ApiError && error.code === 'offline');
-  const hasExpired = Boolean(best) && plan.held_for_s > 0 && secondsLeft <= 0 && !isInDoubt;
-  const isVoid =
-    hasExpired || (error instanceof ApiError && ['plan_changed', 'offer_expired'].includes(error.problem.reason ?? ''));
-  const footer = (
-    <div className="row plan-footer">
-      {best && secondsLeft > 0 && !isVoid && <small className="muted">{t.held(duration(secondsLeft * 1000))}</small>}
-      <span className="spacer" />
-      <Button onClick={onClose}>{t.back}</Button>
-      {(isVoid || !best) && !isInDoubt && (
-        <Button type={isVoid ? 'primary' : 'default'} loading={asking.isPending} onClick={onAskAgain}>
-          {t.again}
-        </Button>
-      )}
-      {!isVoid && (plan.feasible || plan.reason?.retryable) && (
-        <Button type={plan.feasible ? 'primary' : 'default'} loading={run.isPending || run.isSuccess} onClick={send}>
-          {best ? t.runIn(best.region) : plan.feasible ? t.submit : t.queue}
-        </Button>
-      )}
-    </div>
-  );
   return (
-    <Modal
-      open
-      centered
+    <QuotedDialog
       width={920}
-      className="plan-dialog"
-      title={t.title(document.name)}
-      footer={footer}
-      mask={{ closable: false }}
-      onCancel={onClose}
-    >
-      <div className="stack dialog" tabIndex={0}>
-        <ErrorAlert error={asking.error ?? error} />
-        {hasExpired && <Alert type="warning" showIcon title={t.expired} />}
-        {document.array && <Alert type="info" showIcon title={t.deferred} />}
-        {resume && <Alert type="info" showIcon title={t.resumed} />}
-        <Offers proposal={proposal} />
-      </div>
-    </Modal>
+      title={t.title(submission.document.name)}
+      confirm={t.submit}
+      done={t.submitted}
+      ask={ask}
+      onClose={onClose}
+    />
   );
 }

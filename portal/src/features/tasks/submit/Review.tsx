@@ -1,10 +1,8 @@
 /** The project, the result of validation, and the way to the offers. */
 
 import { CheckCircleFilled } from '@ant-design/icons';
-import { useMutation } from '@tanstack/react-query';
 import { Button, Checkbox, Select } from 'antd';
 import { useId, useState, type ReactNode } from 'react';
-import { body, http, idempotencyKey, type Schema } from '@/api/client';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { duration } from '@/ui/format';
@@ -12,13 +10,13 @@ import { NodeDetail } from '@/ui/NodeDetail';
 import { Panel } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
-import { defaultStart, type Submitted } from '../commands';
+import { defaultStart, type Submission, type Submitted } from '../commands';
 import type { Task } from '../task';
 import { Cautions } from './Cautions';
 import type { Draft } from './draft';
 import type { Kind } from './kinds';
 import { LaunchService, LaunchWorkspace, type LaunchProps } from './Launch';
-import { PlanDialog, type Proposal } from './PlanDialog';
+import { PlanDialog } from './PlanDialog';
 import type { Problem, Validation } from './useValidation';
 
 const t = texts({
@@ -68,27 +66,8 @@ export function Review({
   const [resumes, setResumes] = useState(earlier && defaultStart(earlier) !== 'fresh');
   // A checkpoint stays in its project.
   const resume = resumes && earlier?.project === project ? earlier.id : undefined;
-  const [proposal, setProposal] = useState<Proposal>();
-  const asking = useMutation({
-    mutationFn: async (spec: Schema['TaskSpec']): Promise<Proposal> => {
-      const request = { headers: { 'X-Project': project }, body: spec };
-      const plan = await body(http.POST('/v1/plans', request));
-      const estimate = await body(http.POST('/v1/tasks:estimate', request));
-      return {
-        plan,
-        estimate,
-        document: spec,
-        project,
-        resume,
-        receivedAt: Date.now(),
-        key: idempotencyKey(),
-      };
-    },
-    onSuccess: setProposal,
-  });
-  const ask = (): void => {
-    if (document && !asking.isPending) asking.mutate(document);
-  };
+  const [submission, setSubmission] = useState<Submission>();
+  const ask = (): void => setSubmission(document ? { document, project, from: { resume } } : undefined);
   const disabled = !document || uploading;
   const launch = { draft, project, disabled, onStarted };
   return (
@@ -135,12 +114,12 @@ export function Review({
             </span>
           )}
         </div>
-        <ErrorAlert error={validation.error ?? (!proposal && asking.variables === document && asking.error)} />
+        <ErrorAlert error={validation.error} />
         {kind === 'workspace' && <LaunchWorkspace {...launch} />}
         {kind === 'service' && <LaunchService {...launch} edited={edited} />}
         {kind === 'task' && (
           <>
-            <Button type="primary" size="large" disabled={disabled} loading={asking.isPending} onClick={ask}>
+            <Button type="primary" size="large" disabled={disabled} onClick={ask}>
               {t.offers}
             </Button>
             <small className="muted">{t.nothingYet}</small>
@@ -151,14 +130,8 @@ export function Review({
           </>
         )}
       </div>
-      {proposal && (
-        <PlanDialog
-          proposal={proposal}
-          asking={asking}
-          onAskAgain={ask}
-          onSubmitted={onSubmitted}
-          onClose={() => setProposal(undefined)}
-        />
+      {submission && (
+        <PlanDialog submission={submission} onSubmitted={onSubmitted} onClose={() => setSubmission(undefined)} />
       )}
     </Panel>
   );

@@ -1,11 +1,12 @@
 /** A project's workspaces. */
 
 import { useQuery } from '@tanstack/react-query';
-import { Button, Checkbox, Form, Input, InputNumber } from 'antd';
+import { Button, Form, Input, InputNumber } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { Link, useNavigate } from 'react-router';
 import { body, http, idempotencyKey, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
+import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
@@ -24,6 +25,7 @@ import { OpenApp } from '../OpenApp';
 import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
 import { formPath } from '../submit/kinds';
 import { taskPath } from '../task';
+import { quoteStart, StartWorkspace } from './Start';
 
 const IDLE_S = 3600;
 
@@ -47,8 +49,6 @@ const t = texts({
   minutes: ['min', '分钟'],
   never: ['0 for never', '0 表示永不停止'],
   terminal: ['Terminal', '终端'],
-  start: ['Start', '启动'],
-  startEffect: ['Its resources are charged until it stops.', '资源持续计费，直至停止。'],
   withoutChips: ['Without accelerators', '不使用加速卡'],
   keep: ['Keep running', '保持运行'],
   keepEffect: ['The idle time begins again.', '空闲时间重新计算。'],
@@ -106,15 +106,19 @@ function Actions({ workspace }: { workspace: Workspace }): ReactNode {
   const { can } = useAccess();
   const { name, project, state, spec, task, stops_in_s, time_left_s, without_chips } = workspace;
   const target = { headers: { 'X-Project': project }, params: { path: { workspace: name } } };
-  const start = (without_chips: boolean): Promise<unknown> =>
-    http.POST('/v1/workspaces/{workspace}/start', { ...target, body: { without_chips } });
 
   // The key changes only after a success, so a repeat after a lost response adds no more time.
   const [key, setKey] = useState(idempotencyKey);
-  const extend = async (by_s: number): Promise<void> => {
-    const headers = { ...target.headers, 'Idempotency-Key': `${key}-${by_s}` };
-    await http.POST('/v1/workspaces/{workspace}/extend', { ...target, headers, body: { by_s } });
-    setKey(idempotencyKey());
+  const quoteExtension = async (by_s: number): Promise<Quoted<void>> => {
+    const request = { ...target, body: { by_s } };
+    const quote = await body(http.POST('/v1/workspaces/{workspace}/extend:quote', request));
+
+    return quoted(quote, async (query) => {
+      const headers = { ...target.headers, 'Idempotency-Key': `${key}-${by_s}` };
+      const params = { ...target.params, query };
+      await http.POST('/v1/workspaces/{workspace}/extend', { ...request, headers, params });
+      setKey(idempotencyKey());
+    });
   };
 
   const named = (label: string) => ({ label, title: `${label} ${name}`, button: IN_ROW }) as const;
@@ -124,33 +128,21 @@ function Actions({ workspace }: { workspace: Workspace }): ReactNode {
       {maySubmit && state === 'running' && task && <Link to={taskPath(task, 'tab=terminal')}>{t.terminal}</Link>}
       {maySubmit && state === 'running' && task && <OpenApp task={task} app="jupyterlab" button={IN_ROW} />}
       {maySubmit && time_left_s != null && (
-        <DialogButton<{ hours: number }, unknown>
+        <QuotedButton<{ hours: number }, void>
           {...named(t.extend)}
           description={t.extendEffect(duration(time_left_s * 1000))}
           initialValues={{ hours: 24 }}
-          onSubmit={({ hours }) => extend(Math.round(hours * 3600))}
+          ask={({ hours }) => quoteExtension(Math.round(hours * 3600))}
         >
           <Form.Item name="hours" label={t.by} rules={required()}>
             <InputNumber min={0.01} suffix={t.hours} />
           </Form.Item>
-        </DialogButton>
+        </QuotedButton>
       )}
       {maySubmit && stops_in_s != null && stops_in_s !== time_left_s && (
-        <DialogButton {...named(t.keep)} description={t.keepEffect} onSubmit={() => start(without_chips)} />
+        <QuotedButton {...named(t.keep)} description={t.keepEffect} ask={() => quoteStart(workspace, without_chips)} />
       )}
-      {maySubmit && stopped && (
-        <DialogButton<{ light?: boolean }, unknown>
-          {...named(t.start)}
-          description={t.startEffect}
-          onSubmit={({ light }) => start(light ?? false)}
-        >
-          {spec.gpus && (
-            <Form.Item name="light" valuePropName="checked">
-              <Checkbox>{t.withoutChips}</Checkbox>
-            </Form.Item>
-          )}
-        </DialogButton>
-      )}
+      {maySubmit && stopped && <StartWorkspace workspace={workspace} hasChips={Boolean(spec.gpus)} button={IN_ROW} />}
       {maySubmit && (
         <DialogButton<Resources, unknown>
           {...named(common.edit)}
