@@ -78,13 +78,22 @@ impl Work {
         Ok(text(&volume.context("the workspace has no home")?, "host").to_owned())
     }
 
-    /// Waits until the downloaded output has expired, which shows that the node has deleted all that it means to.
+    /// Waits until the downloaded output has expired, and its bytes may be collected.
     pub fn wait_for_expiry(&self, world: &World) -> anyhow::Result<()> {
+        world.shell.eventually(|| {
+            let stored = world.regions[world.buyer].list(None, "storage/tasks", &[])?;
+            ensure!(stored.iter().all(|task| task["id"] != self.downloaded), "a downloaded output does not expire");
+            Ok(())
+        })
+    }
+
+    /// Waits until those bytes are gone, which shows that the node has deleted all that it means to.
+    pub fn wait_for_collection(&self, world: &World) -> anyhow::Result<()> {
         let home = &world.regions[world.buyer];
         world.shell.eventually(|| {
             let listed = home.find(Some(&home.project), &format!("tasks/{}/artifacts", self.downloaded))?;
             let is_stored = listed.is_some_and(|page| elements(&page, "items").iter().any(|it| it["expired"] != true));
-            ensure!(!is_stored, "a downloaded output does not expire");
+            ensure!(!is_stored, "an expired output is not collected");
             Ok(())
         })
     }

@@ -237,6 +237,12 @@ pub fn skip_days(world: &mut World, days: u32, findings: &mut Findings) -> anyho
     world.regions.iter_mut().try_for_each(|region| region.add_user())?;
 
     findings.record(Check::Emptiness, "the expiry", work.wait_for_expiry(world));
+
+    // A node collects expired files when it starts, and then every ten minutes.
+    restart(world, world.buyer, Duration::ZERO)?;
+    world.wait_until_whole()?;
+    findings.record(Check::Emptiness, "the collection", work.wait_for_collection(world));
+
     work.check(world, findings);
     Ok(())
 }
