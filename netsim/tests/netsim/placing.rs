@@ -201,6 +201,43 @@ fn a_plan_whose_hold_was_released_still_runs_if_its_place_is_free() {
     sound(&world);
 }
 
+#[test]
+fn the_quotes_of_many_other_tasks_do_not_evict_a_held_plan() {
+    let mut world = held_for(Pseudonym([1; Pseudonym::BYTES]));
+    let plan = world.plans[0].plan;
+
+    for n in 2..1_100 {
+        let mut request = plan_request(n, &task());
+        request.hold = false;
+
+        let reported = world.plans.len();
+        world.feed(0, Input::Plan(Box::new(request)));
+        assert!(world.run_while(5_000, |w| w.plans.len() > reported));
+    }
+
+    let mut planned = submission(1, &gpu_task(8));
+    planned.plan = Some(plan);
+    world.feed(0, Input::Submit(Box::new(planned)));
+    assert!(world.run_while(60_000, |w| w.end(0, task_id(1)) == Some(None)));
+}
+
+#[test]
+fn a_step_is_committed_only_once_a_second_custodian_has_it() {
+    let mut world = world(11, 3, 10, 1);
+    world.run_until(100);
+
+    let id = world.submit(0, 1, &task());
+    let revision = world.machine(0).custodian().record(id).expect("it is open").revision;
+    let is_committed = |world: &World| world.machine(0).custodian().is_committed(id, revision);
+
+    world.cut(&[0], &[1, 2]);
+    world.run_until(600);
+    assert!(!is_committed(&world));
+
+    world.heal();
+    assert!(world.run_while(60_000, is_committed));
+}
+
 /// Planning over 30 regions with 150 ms round trips, jitter and loss takes at most one second at p95.
 #[test]
 fn plans_over_thirty_regions_complete_within_a_second() {

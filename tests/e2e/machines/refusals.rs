@@ -1,6 +1,6 @@
 //! What keeps a machine from being created or from growing, and what a ban and a drain do to one that runs.
 
-use super::{Federation, GIB, ORIGIN, PROVIDER, id_of, patch, request};
+use super::{Federation, GIB, ORIGIN, PRICE_MICRO, PROVIDER, id_of, patch, request};
 use crate::money::tariffs::prints;
 use e2e::hypervisor::POOL;
 use serde_json::{Value, json};
@@ -81,4 +81,24 @@ async fn every_refusal_has_its_reason_and_a_drain_names_and_stops_a_machine() {
     assert!(!federation.platform.machines()[&id].is_running);
     federation.wait_for_state("box", "stopped").await;
     federation.wait_for_alert("machine_notice").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_machine_is_ordered_at_its_quoted_price_and_no_other_with_that_quote() {
+    let federation = Federation::start().await;
+    let origin = federation.origin();
+
+    let quote = origin.post("/v1/machines:quote", request("box")).await.unwrap();
+    assert_eq!(quote["offer"]["hour_micro"], PRICE_MICRO, "{quote}");
+    assert_eq!(quote["recurring"][0]["costs"][0]["day_micro"], PRICE_MICRO * 24, "{quote}");
+    assert!(federation.platform.machines().is_empty());
+
+    let route = format!("/v1/machines?quote={}", quote["id"].as_str().unwrap());
+    let mut larger = request("box");
+    larger["cpu_milli"] = json!(4000);
+    let refusal = origin.post(&route, larger).await.unwrap_err().to_string();
+    assert!(refusal.contains("another request"), "{refusal}");
+
+    let ordered = origin.post(&route, request("box")).await.unwrap();
+    assert_eq!(ordered["price_hour_micro"], PRICE_MICRO, "{ordered}");
 }

@@ -232,6 +232,16 @@ impl Custodian {
         self.tasks.get(&task).map(|kept| &*kept.record)
     }
 
+    /// Whether a majority of a task's custodians has stored `revision`, which is on the local disk. A follower's copy and
+    /// its holder's make a majority, and a task that is no longer in memory has closed.
+    pub fn is_committed(&self, task: TaskId, revision: u64) -> bool {
+        match self.tasks.get(&task).map(|kept| &kept.role) {
+            Some(Role::Holding(holding)) => holding.counted >= Some(revision),
+            Some(Role::Claiming(_)) => false,
+            Some(Role::Following(_)) | None => true,
+        }
+    }
+
     /// The newest states of all tasks in memory.
     pub(crate) fn records(&self) -> impl Iterator<Item = &super::CustodyRecord> {
         self.tasks.values().map(|kept| &*kept.record)

@@ -252,7 +252,7 @@ async fn up(context: &Context, arguments: UpArgs) -> Result<(), CliError> {
 
     let client = context.client()?;
     let route = path(&task.name, "");
-    let route = crate::spending::announce_and_hold(&client, output, (QUOTE_ROUTE, &route), &document).await;
+    let route = crate::spending::announce_and_hold(&client, output, (QUOTE_ROUTE, &route), &document).await?;
     inputs.upload(&client, output).await?;
     let service: Reply<ServiceView> = client.call_as(Method::PUT, &route, Extra::json(&document)).await?;
     let curl = curl_line(context, &client, &service);

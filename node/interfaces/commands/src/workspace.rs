@@ -243,7 +243,7 @@ async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Re
     }
 
     let routes = ("/v1/workspaces:quote", "/v1/workspaces");
-    let route = spending::announce_and_hold(client, &context.output, routes, &new).await;
+    let route = spending::announce_and_hold(client, &context.output, routes, &new).await?;
     let created: Reply<WorkspaceView> = client.post_as(&route, &new).await.map_err(advise_on_size)?;
     announce_volume(context, client, &created.volume).await;
     match show_started(context, client, created, detach).await {
@@ -267,7 +267,7 @@ async fn start(
 ) -> Result<Reply<WorkspaceView>, CliError> {
     let route = path(name, "/start");
     let route =
-        spending::announce_and_hold(client, &context.output, (&format!("{route}:quote"), &route), options).await;
+        spending::announce_and_hold(client, &context.output, (&format!("{route}:quote"), &route), options).await?;
     client.post_as(&route, options).await
 }
 
@@ -286,8 +286,8 @@ async fn extend(context: &Context, client: &Client, name: &str, by_s: u64) -> Re
     let wanted = ExtendWorkspace { by_s };
     let mut route = path(name, "/extend");
 
-    // If there is no quote, the request itself reports why.
-    if let Ok(quote) = spending::request_quote(client, &format!("{route}:quote"), &wanted).await {
+    let quote = spending::request_quote(client, &format!("{route}:quote"), &wanted).await;
+    if let Some(quote) = spending::unless_refused(quote)? {
         for cost in &quote.estimate.costs {
             context.output.say(format!("cost: up to {} more", amount_in_words(cost.total_micro, &cost.currency)));
         }

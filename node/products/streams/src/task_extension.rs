@@ -127,6 +127,7 @@ impl Streams {
             return Ok(None);
         }
         reservation.confirm();
+        tasks.await_extension_copies(request.task).await?;
 
         let quote = tasks.quote_view(request.task)?;
         Ok(Some(TaskExtensionView { max_runtime_s: priced.limit_ms / 1_000, effect, cause, quote }))

@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 
 /// Maximum number of regions asked per plan.
 const ASKED_MAX: usize = 64;
-/// Maximum number of plans kept; the oldest is evicted.
+/// Maximum number of plans kept.
 const PLANS_MAX: usize = 1024;
 /// How long a finished plan can be run. Once its hold has expired, the provider checks the award again.
 const PLAN_RETENTION_MS: u64 = 600_000;
@@ -49,6 +49,16 @@ fn payer_of<'a>(request: &'a PlanRequest, needs: &TaskNeeds) -> Payer<'a> {
 impl Origin {
     fn plan_fence(&self, attempt: u32) -> Fence {
         Fence { epoch: Epoch { counter: 1, member: self.me }, attempt }
+    }
+
+    /// Forgets the oldest plan, if possible a finished one that asked for no hold. Each quoted submission leaves one of
+    /// those, and they must not push out the plans that people are about to run.
+    fn evict_plan(&mut self) {
+        let unheld = self.plans.iter().find(|(_, plan)| plan.reported && !plan.request.hold).map(|(id, _)| *id);
+
+        if let Some(id) = unheld.or_else(|| self.plans.keys().next().copied()) {
+            self.plans.remove(&id);
+        }
     }
 
     /// Begins a plan.
@@ -69,7 +79,7 @@ impl Origin {
         let booked = project.zip(needs.booking.as_deref());
         let booking = booked.and_then(|(project, name)| self.plan_on_booking(project, name, &mut request));
         if self.plans.len() >= PLANS_MAX {
-            self.plans.pop_first();
+            self.evict_plan();
         }
         let ranking_input = RankingRequest {
             need: &request.need,

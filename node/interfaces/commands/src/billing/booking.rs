@@ -283,7 +283,7 @@ pub async fn run(command: BookingCommand, context: &Context) -> Result<Exit, Cli
                 return Ok(Exit::Ok);
             }
 
-            let route = spending::announce_and_hold(&client, output, (QUOTE_ROUTE, "/v1/bookings"), &new).await;
+            let route = spending::announce_and_hold(&client, output, (QUOTE_ROUTE, "/v1/bookings"), &new).await?;
             confirm(&question, yes)?;
             client.post_as::<BookingView>(&route, &new).await?
         }

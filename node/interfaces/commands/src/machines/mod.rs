@@ -228,7 +228,8 @@ async fn create(arguments: CreateArgs, context: &Context, client: &Client) -> Re
     }
 
     let change = Change { verb: Verb::Create, name: &new.name, is_hosted: false, is_detached: arguments.detach };
-    let route = crate::spending::announce_and_hold(client, output, ("/v1/machines:quote", "/v1/machines"), &new).await;
+    let route =
+        crate::spending::announce_and_hold(client, output, ("/v1/machines:quote", "/v1/machines"), &new).await?;
     change.make(context, client, Method::POST, &route, Extra::json(&new)).await?;
 
     let mut login = format!("causeway ssh {}", new.name);

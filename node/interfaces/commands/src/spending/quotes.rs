@@ -1,15 +1,14 @@
 //! Gets the quote of a request, shows it, and holds the request to it.
 
 use super::{cost_text, quote_text, show_obstacle};
+use crate::Reply;
 use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::Output;
-use crate::{Reply, confirm};
 use cpi::reason::ReasonCode;
 use node_api::quotes::QuoteView;
 use node_api::spending::{EstimateView, SpendKind};
 use serde::Serialize;
-use std::io::IsTerminal as _;
 
 /// `route` is a quote's own, such as `/v1/workspaces:quote`.
 pub(crate) async fn request_quote(
@@ -38,17 +37,28 @@ pub(crate) fn preview_quote(output: &Output, quote: &QuoteView, request: &impl S
     show_obstacle(output, &quote.estimate);
 }
 
-/// Shows the quote at `quote_route`, and returns `route` held to it. If there is no quote, the request itself reports why.
+/// `None` if the node refuses the request that was quoted, which then reports the cause itself. Any other failure is an
+/// error, because the request might succeed at a price that nobody has seen.
+pub(crate) fn unless_refused<T>(quote: Result<T, CliError>) -> Result<Option<T>, CliError> {
+    match quote {
+        Err(CliError::Problem(problem)) if problem.status < 500 && !matches!(problem.status, 408 | 429) => Ok(None),
+        quote => quote.map(Some),
+    }
+}
+
+/// Shows the quote at `quote_route`, and returns `route` held to it.
 pub(crate) async fn announce_and_hold(
     client: &Client,
     output: &Output,
     (quote_route, route): (&str, &str),
     request: &impl Serialize,
-) -> String {
-    let Ok(quote) = request_quote(client, quote_route, request).await else { return route.to_owned() };
+) -> Result<String, CliError> {
+    let Some(quote) = unless_refused(request_quote(client, quote_route, request).await)? else {
+        return Ok(route.to_owned());
+    };
 
     announce_quote(output, &quote, request);
-    quoted_path(route, &quote)
+    Ok(quoted_path(route, &quote))
 }
 
 /// Whether a task was refused because the offer of its quote is gone.
@@ -56,15 +66,12 @@ pub(crate) fn is_offer_gone(error: &CliError) -> bool {
     matches!(error, CliError::Problem(problem) if problem.reason.as_deref() == Some(ReasonCode::PlanChanged.code()))
 }
 
-/// Asks a person whether the task is to start without its offer. A script is only warned: the tasks that it submits at
-/// once take each other's offers.
-pub(crate) fn accept_other_offer(output: &Output, refusal: &CliError) -> Result<(), CliError> {
+/// Shows the old and the new price of a task that goes on without its offer. It asks nothing: the tasks of a script take
+/// each other's offers, and a script that was started in a terminal looks like a person.
+pub(crate) fn warn_of_other_offer(output: &Output, refusal: &CliError) {
     if let CliError::Problem(problem) = refusal {
         output.say(format!("warning: {}", problem.detail));
     }
-
-    let is_unattended = !output.draws() || !std::io::stdin().is_terminal();
-    confirm("start it at another price", is_unattended)
 }
 
 fn text_of(quote: &QuoteView, request: &impl Serialize, is_concise: bool) -> String {
@@ -88,6 +95,26 @@ fn text_of(quote: &QuoteView, request: &impl Serialize, is_concise: bool) -> Str
 mod tests {
     use super::*;
     use serde_json::json;
+
+    fn problem(status: u16) -> CliError {
+        let problem = json!({
+            "type": "", "title": "", "status": status, "detail": "", "instance": "", "code": "", "hint": "",
+            "retryable": false, "trace_id": "", "field_errors": [],
+        });
+        CliError::Problem(serde_json::from_value(problem).unwrap())
+    }
+
+    #[test]
+    fn a_request_is_sent_without_a_quote_only_if_the_node_refuses_it() {
+        for status in [400, 403, 404, 409] {
+            assert!(matches!(unless_refused::<()>(Err(problem(status))), Ok(None)), "{status}");
+        }
+
+        let unreachable = CliError::Connect { addr: String::new(), cause: String::new() };
+        for failure in [problem(429), problem(500), problem(503), unreachable] {
+            assert!(unless_refused::<()>(Err(failure)).is_err());
+        }
+    }
 
     #[test]
     fn a_quote_shows_its_ceiling_its_home_and_its_offer() {

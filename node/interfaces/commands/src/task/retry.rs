@@ -5,15 +5,18 @@ use super::checkpoint::when_arrived;
 use super::failover::TaskClient;
 use super::files::check_target;
 use super::submit::{SubmitOptions, follow_submitted};
-use crate::client::encode;
+use crate::client::{Client, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::Output;
-use crate::{Context, spending};
+use crate::{Context, Reply, spending};
 use clap::Args;
 use cpi::task::TaskDocument;
 use node_api::tasks::TaskView;
 use node_api::tasks::checkpoint::RetryRequest;
 use std::path::PathBuf;
+
+/// How often a retry is quoted, if other tasks keep taking its offer.
+const QUOTES_MAX: u32 = 5;
 
 /// A task that may run longer than this should have a checkpoint.
 const UNSAVED_MS_MAX: u64 = 4 * 3_600_000;
@@ -95,23 +98,7 @@ pub(super) async fn run(context: &Context, arguments: RetryArgs) -> Result<Exit,
     let mut request = RetryRequest::default();
     (request.max_runtime, request.memory, request.storage) = (max_runtime, memory, storage);
     (request.checkpoint, request.fresh) = (at, fresh);
-    let path = format!("/v1/tasks/{}/retry", encode(&id));
-    let quote_path = format!("{path}:quote");
-
-    // If there is no quote, the retry itself reports why.
-    let quote = when_arrived(output, || spending::request_quote(&client, &quote_path, &request)).await.ok();
-    quote.iter().for_each(|quote| spending::announce_quote(output, quote, &request));
-
-    let quoted = quote.map_or_else(|| path.clone(), |quote| spending::quoted_path(&path, &quote));
-    let task = match when_arrived(output, || client.post_as::<TaskView>(&quoted, &request)).await {
-        Err(refusal) if spending::is_offer_gone(&refusal) => {
-            spending::accept_other_offer(output, &refusal)?;
-
-            let quoted = spending::announce_and_hold(&client, output, (&quote_path, &path), &request).await;
-            client.post_as::<TaskView>(&quoted, &request).await?
-        }
-        retried => retried?,
-    };
+    let task = retry_as_quoted(&client, output, &id, &request).await?;
     if task.id != id {
         let start = task.checkpoint.as_ref().map_or_else(
             || "the beginning".to_owned(),
@@ -131,6 +118,33 @@ pub(super) async fn run(context: &Context, arguments: RetryArgs) -> Result<Exit,
         None,
     )
     .await
+}
+
+/// Shows the quote of a retry, and starts it at that price. If the offer is gone, it shows the next one.
+async fn retry_as_quoted(
+    client: &Client,
+    output: &Output,
+    id: &str,
+    request: &RetryRequest,
+) -> Result<Reply<TaskView>, CliError> {
+    let path = format!("/v1/tasks/{}/retry", encode(id));
+    let quote_path = format!("{path}:quote");
+
+    let mut quotes = 0;
+    loop {
+        let quote = when_arrived(output, || spending::request_quote(client, &quote_path, request)).await;
+        let quote = spending::unless_refused(quote)?;
+        quote.iter().for_each(|quote| spending::announce_quote(output, quote, request));
+        quotes += 1;
+
+        let route = quote.map_or_else(|| path.clone(), |quote| spending::quoted_path(&path, &quote));
+        match when_arrived(output, || client.post_as::<TaskView>(&route, request)).await {
+            Err(refusal) if spending::is_offer_gone(&refusal) && quotes < QUOTES_MAX => {
+                spending::warn_of_other_offer(output, &refusal);
+            }
+            retried => return retried,
+        }
+    }
 }
 
 /// The command that continues an unsuccessful task from its checkpoint, if it has one.

@@ -175,7 +175,7 @@ pub(super) async fn submit(
     let posted = match &quote {
         Some(quote) => match post(vec![("quote", Some(quote.id.clone()))]).await {
             Err(refusal) if spending::is_offer_gone(&refusal) => {
-                spending::accept_other_offer(output, &refusal)?;
+                spending::warn_of_other_offer(output, &refusal);
                 post(ceiling).await
             }
             posted => posted,

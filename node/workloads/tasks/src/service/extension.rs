@@ -297,6 +297,25 @@ impl TaskService {
         }
     }
 
+    /// Waits until a majority of the task's custodians has its limit. Before that, one that adopts it has the old limit.
+    pub async fn await_extension_copies(&self, id: TaskId) -> Result<(), ApiError> {
+        let Some(task) = self.read_model().task(id).map_err(TaskError::from)? else { return Ok(()) };
+        let revision = task.custody.revision;
+
+        let deadline = Instant::now() + RECORD_TIMEOUT;
+        while !self.parts.negotiation.inspect(move |machine| machine.custodian().is_committed(id, revision)).await? {
+            if Instant::now() >= deadline {
+                let why = format!(
+                    "only this region has stored the new limit of task {id}, because its other custodians do not \
+                     respond; if one of them takes the task over, the old limit holds"
+                );
+                return Err(ApiError::new(Code::Unavailable, why).hint("Repeat the request with the same limit."));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
     /// Extends a task that waits for other tasks or for its environment. Returns false if its release may have read the
     /// old limit.
     async fn extend_unreleased(&self, priced: &PricedExtension) -> Result<bool, TaskError> {
