@@ -136,6 +136,26 @@ fn a_provider_stops_a_run_that_nobody_renews() {
 }
 
 #[test]
+fn a_grant_that_is_out_of_reach_is_reported_to_billing() {
+    let mut world = federation();
+    check(&mut world, &[limit(100)]);
+    submit(&mut world, 1, None, TaskSpec { on_partition: OnPartition::Finish, ..task() });
+
+    let fixed_micro = |world: &mut World| {
+        check(world, &[limit(100)]);
+        let mut micro = 0;
+        world.update(0, |machine, now| micro = machine.held_runs(now).fixed_grants.values().sum::<u64>());
+        micro
+    };
+    assert_eq!(fixed_micro(&mut world), 0);
+
+    world.cut(&[0], &[1, 2]);
+    world.run_until(world.now_ms + 60_000);
+    let micro = fixed_micro(&mut world);
+    assert!((cost(20)..=cost(100)).contains(&micro), "{micro}");
+}
+
+#[test]
 fn grants_follow_the_limit_and_never_add_up_to_more() {
     let mut world = federation();
     check(&mut world, &[limit(400)]);

@@ -39,7 +39,7 @@ pub use outputs::{Outputs, OutputsOfRun};
 pub(crate) use outputs::{place_of, rank_of};
 pub use restore::{RESTORED_INPUT, clear_for_restore, restored_folder};
 pub use restore::{restore_only_outputs, restored_in_chunks, reusable_bytes};
-pub use resumed::has_work;
+pub use resumed::{archive_has_work, has_work};
 pub use schedule::{Attempt, Schedule, interval_ms};
 pub use selection::{RESTORED_ASIDE, Selection};
 pub(crate) use tree::is_log_name;

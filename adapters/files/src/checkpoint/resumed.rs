@@ -5,6 +5,7 @@ use super::Checkpoints;
 use super::selection::restore_outside_link;
 use super::tree::{Entry, Listing, Writers, is_log_name};
 use super::unfinished::{Outlines, outlines};
+use crate::archive::HeaderLimit;
 use crate::archive::tree::Folder;
 use crate::folder::SAVED_OUTPUTS;
 use crate::ranks::VARIANTS;
@@ -40,15 +41,29 @@ fn is_setup(path: &Path, size_bytes: u64) -> bool {
     (has_word || is_in_folder) && size_bytes <= SETUP_BYTES_MAX
 }
 
+fn is_work(path: &Path, size_bytes: u64) -> bool {
+    let is_log = is_log_name(&path.file_name().unwrap_or_default().to_string_lossy());
+    size_bytes > 0 && !is_log && !path.starts_with(SAVED_OUTPUTS) && !is_setup(path, size_bytes)
+}
+
 /// Whether a checkpoint has a file that a program could continue from, and not only logs, settings and outputs.
 pub fn has_work(manifest: &FolderManifest) -> bool {
-    manifest.entries().any(|entry| {
-        let size_bytes = entry.content.size_bytes();
-        let is_log = is_log_name(&entry.path.file_name().unwrap_or_default().to_string_lossy());
-        let is_output = entry.path.starts_with(SAVED_OUTPUTS);
+    manifest.entries().any(|entry| is_work(&entry.path, entry.content.size_bytes()))
+}
 
-        size_bytes > 0 && !is_log && !is_output && !is_setup(&entry.path, size_bytes)
-    })
+/// Like [`has_work`], for a tar archive. It is read only up to the first such file.
+pub fn archive_has_work(tar: &mut dyn io::Read) -> io::Result<bool> {
+    let limit = HeaderLimit::default();
+    let mut archive = limit.archive(tar);
+
+    for item in archive.entries()? {
+        let item = item?;
+        limit.allow_content(&item);
+        if is_work(&item.path()?, item.size()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl Restored {
@@ -129,5 +144,20 @@ mod tests {
 
         assert!(!has_work(&manifest_of(&["config.json", "train.log"])));
         assert!(has_work(&manifest_of(&["config.json", "step"])));
+    }
+
+    #[test]
+    fn an_archive_of_logs_and_settings_has_no_work() {
+        for (paths, expected) in [(["config.json", "train.log"], false), (["train.log", "step"], true)] {
+            let mut builder = tar::Builder::new(Vec::new());
+            for path in paths {
+                let mut header = tar::Header::new_gnu();
+                header.set_size(1);
+                builder.append_data(&mut header, path, &b"x"[..]).unwrap();
+            }
+
+            let bytes = builder.into_inner().unwrap();
+            assert_eq!(archive_has_work(&mut bytes.as_slice()).unwrap(), expected, "{paths:?}");
+        }
     }
 }

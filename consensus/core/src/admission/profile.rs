@@ -65,6 +65,9 @@ pub struct RunProfile {
     /// The timeout for stalls that was learned from the task's earlier runs, in ms. 0 if there is none.
     #[serde(skip_serializing_if = "is_default")]
     pub stall_timeout_ms: u64,
+    /// Whether that timeout applies only once the run itself has saved, because the quote pays for no further restart.
+    #[serde(skip_serializing_if = "is_default")]
+    pub must_save_first: bool,
 }
 
 impl From<&Admission> for RunProfile {
@@ -75,6 +78,7 @@ impl From<&Admission> for RunProfile {
             guest: admission.guest,
             job: admission.job,
             stall_timeout_ms: 0,
+            must_save_first: false,
         }
     }
 }

@@ -88,6 +88,9 @@ pub struct RunHistory {
     /// The silence after which its run is restarted if it sets no `stall_timeout`, in ms. 0 until one is learned.
     #[serde(skip_serializing_if = "is_default")]
     pub stall_timeout_ms: u64,
+    /// Whether that timeout has restarted a run, and no later run has saved. The next may reach the same silence.
+    #[serde(skip_serializing_if = "is_default")]
+    pub may_repeat_silence: bool,
     /// Runs in a row that reached their `stall_timeout` or a pool's time limit, and saved no new checkpoint.
     #[serde(skip_serializing_if = "is_default")]
     pub unsaved_runs: u32,

@@ -29,6 +29,8 @@ pub struct HeldRuns {
     pub budgeted: Vec<TaskId>,
     /// The tasks that wait for money, each with the task that alerts name.
     pub unpaid: Vec<(TaskId, TaskId, super::ceiling::Shortfall)>,
+    /// The grants that this node cannot lower, as of the last check. In millionths, by project and currency.
+    pub fixed_grants: BTreeMap<(String, String), u64>,
 }
 
 impl Negotiator {

@@ -2,7 +2,8 @@
 //!
 //! **The learned timeout.** A task that has a checkpoint and no `stall_timeout` is restarted after a long silence. The
 //! executor learns the timeout from the run, and the provider stores it and reports it with each warning. The holder keeps
-//! it with the task, doubles it after each such restart, and sends it to the next provider.
+//! it with the task, doubles it after each such restart, and sends it to the next provider. Once the quote pays for no further
+//! restart, the run that repeats a silence is left alone until it has saved.
 //!
 //! **The bound on free time.** A run that stalls or reaches its pool's time limit is charged up to its last checkpoint,
 //! like any interrupted run. A buyer can bring about both, so a run that loses much time is charged in full.

@@ -83,6 +83,11 @@ pub(super) fn budget_micro(task: &TaskDocument) -> u64 {
     task.budget.as_ref().map_or(u64::MAX, |budget| budget.amount_minor.saturating_mul(10_000))
 }
 
+/// The time beyond a `max_runtime` of `limit_ms` that every total pays for.
+pub(super) fn margin_ms(limit_ms: u64) -> u64 {
+    limit_ms.saturating_mul(LIMIT_PERCENT - 100) / 100
+}
+
 /// The running time that a task's total pays for.
 pub(super) fn quoted_ms(task: &TaskDocument) -> u64 {
     let time = RunTime::of(task);

@@ -4,7 +4,7 @@
 use adapter_contract::chunks::Transfer;
 use adapter_contract::contract::{Adapter, AdapterError, OutputFound, RunKey};
 use adapter_contract::job::CheckpointFound;
-use adapter_files::checkpoint::has_work;
+use adapter_files::checkpoint::{archive_has_work, has_work};
 use adapter_files::delivery::{Descriptor, Kind, adapter_error};
 use adapter_files::store::Naming;
 use cpi::ids::ContentDigest;
@@ -26,7 +26,7 @@ pub struct StoredCheckpoint {
     pub age: Duration,
     /// How often the run has saved files other than logs, if the backend reports that.
     pub saves: Option<u64>,
-    /// Whether it has more than logs and settings. An archive is assumed to.
+    /// Whether it has more than logs and settings.
     pub has_work: bool,
 }
 
@@ -42,7 +42,8 @@ pub async fn store_checkpoint(
     let Some(descriptor) = read_descriptor(adapter, &found.source).await? else {
         let stored = blocking(move || here.put_file(&found.source, found.digest).map_err(io::Error::other)).await?;
         let Stored { digest, size_bytes } = stored;
-        return Ok(StoredCheckpoint { digest, size_bytes, age: began.elapsed(), saves: None, has_work: true });
+        let has_work = checkpoint_has_work(store, key, digest).await;
+        return Ok(StoredCheckpoint { digest, size_bytes, age: began.elapsed(), saves: None, has_work });
     };
 
     let header = descriptor.header.clone();
@@ -72,6 +73,17 @@ pub async fn store_checkpoint(
         saves: Some(header.saves),
         has_work,
     })
+}
+
+/// Whether a checkpoint that the run `key` has saved or restored has more than logs and settings. One that cannot be
+/// read is assumed to.
+pub async fn checkpoint_has_work(store: &ArtifactStore, key: RunKey, digest: ContentDigest) -> bool {
+    let store = store.clone();
+    let found = blocking(move || match store.share_with_run(key, &digest)? {
+        Some(manifest) => Ok(has_work(&manifest)),
+        None => archive_has_work(&mut store.reader(&digest)?),
+    });
+    found.await.unwrap_or(true)
 }
 
 /// Stores an output if it is a descriptor. It is not pinned yet.

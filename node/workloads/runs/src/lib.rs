@@ -47,7 +47,7 @@ mod submission;
 mod table;
 pub mod usage;
 
-pub use delivery::{StoredCheckpoint, store_checkpoint};
+pub use delivery::{StoredCheckpoint, checkpoint_has_work, store_checkpoint};
 pub use executor::{ExecutorParts, ExecutorSettings, PendingLimit, RunExecutor};
 pub use images::ImagePins;
 pub use outage::wait_for_backend;

@@ -202,7 +202,7 @@ impl Origin {
     }
 
     pub(crate) fn held_runs(&self, now: Now) -> HeldRuns {
-        let mut held = HeldRuns::default();
+        let mut held = HeldRuns { fixed_grants: self.grants.fixed_by_project(), ..HeldRuns::default() };
         for task in self.tasks.values() {
             let is_budgeted = task.wishes.budget.is_some() && task.custody.runs > 0;
             held.budgeted.extend((is_budgeted || task.awaits_spending()).then(|| task.id()));

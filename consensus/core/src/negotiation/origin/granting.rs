@@ -16,13 +16,16 @@ use crate::negotiation::grant::{Demand, Grant, HardLimit, OpenRun, divide};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::outbox::Outbox;
-use consensus_base::time::{Now, Timestamp};
+use consensus_base::time::{Monotonic, Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use std::collections::BTreeMap;
 
 /// Billing and the holder count a run's time separately. A difference of up to this changes no grant.
 const TOLERANCE_MS: u64 = 2_000;
+/// For this long after a start, the stored grants of tasks that have not resumed stop no run. They may be spent already,
+/// and then count twice.
+const RESUME_MS: u64 = 30_000;
 
 /// A hard limit as of billing's last check. Amounts are millionths.
 #[derive(Debug)]
@@ -51,6 +54,7 @@ pub(super) struct Grants {
     lowered: BTreeMap<TaskId, (u64, u64)>,
     /// What is set aside for each grant that this node cannot change.
     fixed: BTreeMap<TaskId, u64>,
+    first_check: Option<Monotonic>,
 }
 
 /// A task whose grant this node can change.
@@ -224,6 +228,13 @@ impl Grants {
         self.limits.get(&project).map_or(&[], Vec::as_slice)
     }
 
+    /// What is set aside of the projects' limits, by project and currency. All limits of a currency have the same amount.
+    pub fn fixed_by_project(&self) -> BTreeMap<(String, String), u64> {
+        let all = self.limits.values().flatten();
+        let fixed = all.filter(|shared| shared.limit.array.is_none() && shared.fixed_micro > 0);
+        fixed.map(|it| ((it.limit.project.clone(), it.limit.currency.clone()), it.fixed_micro)).collect()
+    }
+
     /// Whether [`Self::shortage`] can object to any run of a task that `me` holds.
     pub fn may_limit(&self, me: MemberId, task: &Task) -> bool {
         if task.custody.origin == me { !self.of(task.charge.project).is_empty() } else { task.grant().is_some() }
@@ -350,7 +361,9 @@ impl Grants {
 
     /// Cuts the demands of a project's `claimants` to their shares. Returns the running tasks of the limits that pay only
     /// for them to stop, each with its limit's title.
-    fn share(&mut self, project: ProjectId, claimants: &mut [Claimant]) -> Vec<(TaskId, String)> {
+    fn share(&mut self, now: Monotonic, project: ProjectId, claimants: &mut [Claimant]) -> Vec<(TaskId, String)> {
+        let is_resuming = now.since_ms(*self.first_check.get_or_insert(now)) < RESUME_MS;
+
         let mut stopped = Vec::new();
         for shared in self.limits.get_mut(&project).into_iter().flatten() {
             let mut own: Vec<&mut Claimant> =
@@ -359,7 +372,8 @@ impl Grants {
 
             let runs = || own.iter().filter_map(|it| Some((it.id, it.demand.run?.1)));
             let running = || runs().filter(|(_, run)| run.is_running);
-            if left_micro < running().map(|(_, run)| run.stop_micro).fold(0, u64::saturating_add) {
+            let usable_micro = if is_resuming { shared.limit.left_micro } else { left_micro };
+            if usable_micro < running().map(|(_, run)| run.stop_micro).fold(0, u64::saturating_add) {
                 stopped.extend(running().map(|(id, _)| (id, shared.limit.title.clone())));
             }
 
@@ -506,7 +520,7 @@ impl Negotiator {
         for (project, mut claimants) in claimants {
             // Runs get free money before waiting tasks do. Task ids grow with time.
             claimants.sort_by_key(|claimant| (claimant.demand.run.is_none(), claimant.id));
-            for (task, title) in origin.grants.share(project, &mut claimants) {
+            for (task, title) in origin.grants.share(now.mono, project, &mut claimants) {
                 origin.cancel(now, task, by_limit(origin.me, &title), &mut self.out);
             }
             for claimant in &claimants {

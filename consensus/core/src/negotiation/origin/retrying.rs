@@ -1,6 +1,7 @@
 //! Decides whether a task runs again after an unsuccessful run, and what that run counts as.
 
 use super::task::{Bound, Task};
+use crate::admission::RunProfile;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::continuation::{
     BACKOFF_MS_MAX, DEFAULT_RETRY_AFTER_MS, HEALTHY_RUN_MS, RunHistory, has_default_retry,
@@ -9,6 +10,7 @@ use crate::negotiation::document::edit_document;
 use crate::negotiation::outage::{interruptions_max, is_interruption};
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::progress::{LEARNED_TIMEOUT_MS_MIN, REMAINDER_MS_MIN};
+use crate::negotiation::task_price::margin_ms;
 use cpi::ids::Fence;
 use cpi::reason::{Fault, Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
@@ -17,6 +19,8 @@ use cpi::units::DurationText;
 /// A task ends after this many runs in a row that reach their `stall_timeout` or a pool's time limit without a new
 /// checkpoint.
 const UNSAVED_RUNS_MAX: u32 = 3;
+/// With a `max_runtime` up to this, an hour of silence uses so much of the quote that a restarted run could hardly finish.
+const SHORT_TASK_MS_MAX: u64 = 3 * LEARNED_TIMEOUT_MS_MIN;
 
 /// The grounds for another run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +49,27 @@ impl Task {
     /// The caller persists the task.
     pub(super) fn change_history(&mut self, change: impl FnOnce(&mut RunHistory)) {
         change(&mut self.custody.facts_mut().history);
+    }
+
+    /// Adds the learned timeout for the next run. A long silence may be work, and the time that a restart loses counts
+    /// against the quote. So a run is left alone if a wrong guess would leave too little for the task to finish.
+    pub(super) fn set_learned_timeout(&self, profile: &mut RunProfile) {
+        let history = &self.custody.facts.history;
+        profile.stall_timeout_ms = history.stall_timeout_ms;
+
+        let is_priced = self.ceiling.as_ref().is_some_and(|it| it.quote.totals.values().any(|total| *total > 0));
+        if !is_priced || !self.features.contains(JobFeatures::CHECKPOINTS) {
+            return;
+        }
+
+        let limit_ms = self.need.max_runtime_ms;
+        if (LEARNED_TIMEOUT_MS_MIN..=SHORT_TASK_MS_MAX).contains(&limit_ms) {
+            profile.stall_timeout_ms = history.stall_timeout_ms.max(limit_ms);
+        }
+
+        // The timeout doubles, so all earlier restarts together have lost less than the next one would.
+        let lost_ms = history.stall_timeout_ms.saturating_mul(2);
+        profile.must_save_first = history.may_repeat_silence && lost_ms > margin_ms(limit_ms);
     }
 
     /// Notes that the run under `fence` has saved a checkpoint. Returns true for the bound run's first.
@@ -151,6 +176,7 @@ impl Task {
         }
         if has_saved {
             history.unsaved_runs = 0;
+            history.may_repeat_silence = false;
         } else if (self.cause == Cause::Stalled && restart != Restart::Hung) || restart == Restart::Continued {
             history.unsaved_runs = history.unsaved_runs.saturating_add(1);
         }
@@ -162,6 +188,7 @@ impl Task {
             // A program that is silent for long, such as in an evaluation, thus gets through in the end.
             Restart::Hung => {
                 history.stall_timeout_ms = history.stall_timeout_ms.max(LEARNED_TIMEOUT_MS_MIN).saturating_mul(2);
+                history.may_repeat_silence = true;
                 self.count_free_run(&mut history);
             }
             Restart::Continued => {

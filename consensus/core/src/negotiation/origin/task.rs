@@ -224,7 +224,7 @@ impl Task {
     pub fn profile(&self) -> RunProfile {
         let mut profile = RunProfile::from(&self.admission);
         profile.needs.features = self.features;
-        profile.stall_timeout_ms = self.custody.facts.history.stall_timeout_ms;
+        self.set_learned_timeout(&mut profile);
 
         // Without a guest, a provider would take a custodian that has adopted the task for its origin.
         if self.custody.promised.member != self.custody.origin {

@@ -162,9 +162,7 @@ impl Provider {
             HostInput::Observed(attempt, silence) => {
                 self.change_progress(attempt, |progress| progress.silence = silence, out);
             }
-            HostInput::Saved(attempt, at) => {
-                self.change_progress(attempt, |progress| progress.saved_at = progress.saved_at.max(Some(at)), out);
-            }
+            HostInput::Saved(attempt, at) => self.note_saved_work(attempt, at, out),
             HostInput::CheckpointBase(attempt, sequence) => {
                 let Some(lease) = self.leases.get_mut(&attempt) else { return };
                 lease.facts_mut().checkpoint_base = sequence;

@@ -78,6 +78,14 @@ impl Provider {
         }
     }
 
+    /// Stores that a run has saved its work up to `at`, or with the time 0 that it has restored a checkpoint.
+    pub(super) fn note_saved_work(&mut self, run: Attempt, at: Timestamp, out: &mut Outbox) {
+        let must_save_first = self.leases.get(&run).is_some_and(|lease| lease.record.facts.profile.must_save_first);
+        if at.0 > 0 || !must_save_first {
+            self.change_progress(run, |progress| progress.saved_at = progress.saved_at.max(Some(at)), out);
+        }
+    }
+
     /// The timeout that has been learned for a run, in ms. 0 if there is none.
     pub(in crate::negotiation) fn learned_timeout_ms(&self, run: &Attempt) -> u64 {
         self.leases.get(run).map_or(0, |lease| lease.record.facts.progress.silence.timeout_ms)

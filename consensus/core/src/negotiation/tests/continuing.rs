@@ -63,6 +63,21 @@ impl Rack {
 
     /// Submits a two-week task that fills its servers and has a checkpoint, unless `fields` differ.
     fn submit(&mut self, n: u64, fields: Value) {
+        self.feed(Input::Submit(Box::new(Self::submission_of(n, fields))));
+    }
+
+    /// Like [`Self::submit`], with a quote that has a price.
+    fn submit_quoted(&mut self, n: u64, fields: Value) {
+        let mut submission = Self::submission_of(n, fields);
+        let mut admission = submission.inferred_admission();
+        let totals = [("CNY".to_owned(), 1_000_000_000_000)].into();
+        admission.quote = Some(crate::admission::Quote { totals, is_priced: true });
+
+        submission.admission = Some(Box::new(admission));
+        self.feed(Input::Submit(Box::new(submission)));
+    }
+
+    fn submission_of(n: u64, fields: Value) -> Submission {
         let mut document = json!({
             "name": "train", "command": ["train"], "resources": { "cpu": "8" }, "max_runtime": "14d",
             "checkpoint": { "path": "saved", "every": "30m" },
@@ -71,7 +86,7 @@ impl Rack {
 
         let document = bytes::Bytes::from(document.to_string());
         let spec = read_document(&document).unwrap().spec;
-        self.feed(Input::Submit(Box::new(Submission { document, ..submission(n, &spec) })));
+        Submission { document, ..submission(n, &spec) }
     }
 
     fn lease(&self, n: u64) -> Option<&LeaseRecord> {
@@ -529,6 +544,33 @@ fn a_learned_timeout_reaches_the_next_run_doubles_and_never_fails_the_task() {
     }
     let stored = &rack.net.nodes[0].disk.custody[&task_id(1)].facts.history;
     assert_eq!((stored.stall_timeout_ms, stored.unsaved_runs), ((3 * HOUR_MS) << 30, 0));
+}
+
+#[test]
+fn a_repeated_silence_is_restarted_only_while_the_quote_pays_for_that() {
+    let mut rack = Rack::new(1);
+    rack.submit_quoted(1, json!({ "max_runtime": "24h" }));
+    let has_checkpoint_after = |rack: &mut Rack, saved_ms: u64| {
+        let run = rack.lease(1).expect("it runs").attempt;
+        rack.net.feed_host(0, HostInput::Saved(run, consensus_base::time::Timestamp(saved_ms)));
+        rack.pass(1, 250);
+        rack.lease(1).unwrap().facts.progress.saved_at.is_some()
+    };
+
+    // The margin of 4.8 hours pays for silences of one and two hours, and not also for one of four.
+    for _ in 0..2 {
+        assert!(has_checkpoint_after(&mut rack, 0));
+        rack.end(1, Verdict::new(EndCause::Stall, ReasonCode::KilledBySignal.into()), HOUR_MS);
+    }
+    assert!(!has_checkpoint_after(&mut rack, 0));
+    assert!(has_checkpoint_after(&mut rack, 1));
+}
+
+#[test]
+fn a_short_task_with_a_price_may_be_silent_until_its_limit() {
+    let mut rack = Rack::new(1);
+    rack.submit_quoted(1, json!({ "max_runtime": "2h" }));
+    assert_eq!(rack.lease(1).expect("it runs").facts.progress.silence.timeout_ms, 2 * HOUR_MS);
 }
 
 #[test]

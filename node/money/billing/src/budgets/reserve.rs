@@ -1,5 +1,6 @@
 //! Answers the call through which features spend. It admits a commitment only if every hard limit of its payer covers it,
-//! beside all that is spent, committed, claimed by open runs, or held for other requests.
+//! beside all that is spent, committed, claimed by open runs, granted to tasks that are out of reach, or held for other
+//! requests.
 
 use super::prepaid::Key;
 use super::snapshot::Snapshot;
@@ -120,11 +121,19 @@ impl StoredBudgets {
             return Some(format!("project {project} has a hard limit, and no budget in {currency}, which this costs"));
         }
 
-        let claimed = self.claimed(snapshot);
+        let mut claimed = self.claimed(snapshot);
+        let mut claims_micro = self.claims(key, snapshot);
+        if let Holder::Project(project) = holder
+            && let Some(fixed_micro) = snapshot.fixed_grants.get(&(project.clone(), currency.to_string()))
+        {
+            claimed.commit(project, currency, *fixed_micro);
+            claims_micro = claims_micro.saturating_add(*fixed_micro);
+        }
+
         let mut hard = budgets.into_iter().filter(|budget| budget.is_hard);
         hard.find_map(|budget| budget_refusal(budget, &claimed, more, snapshot)).or_else(|| {
             let existing = [snapshot.committed.of(key), &self.held(key)].concat();
-            let missing = self.prepaid.shortfall(key, (&existing, self.claims(key, snapshot)), more, snapshot.at);
+            let missing = self.prepaid.shortfall(key, (&existing, claims_micro), more, snapshot.at);
             let [missing_words, needed] = [missing, total(more)].map(|micro| amount_in_words(micro, currency.as_str()));
 
             (missing > 0).then(|| {

@@ -35,6 +35,8 @@ pub(super) struct Snapshot {
     pub budgeted: Vec<TaskId>,
     /// The held tasks that wait for money, each with the task that alerts name.
     pub unpaid: Vec<(TaskId, TaskId, Shortfall)>,
+    /// What tasks that are out of this node's reach may still spend, by project and currency.
+    pub fixed_grants: BTreeMap<(String, String), u64>,
 }
 
 /// What a task's document says about its cost.
@@ -164,6 +166,7 @@ impl Budgets {
                 positions,
                 budgeted: held.budgeted,
                 unpaid: held.unpaid,
+                fixed_grants: held.fixed_grants,
             })
         });
         read.await?.map_err(internal)

@@ -12,7 +12,7 @@ use consensus_base::time::Timestamp;
 use consensus_core::negotiation::HostInput;
 use cpi::reason::ReasonCode;
 use node_runs::custodians::{Checkpoint, SavingRun};
-use node_runs::store_checkpoint;
+use node_runs::{checkpoint_has_work, store_checkpoint};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -94,6 +94,12 @@ impl Driver<'_> {
             tracing::warn!(task_id = %run.lease.key.task, error, "failed to record the checkpoint that a run continues");
         }
 
+        if let Some(restored) = run.restored
+            && checkpoint_has_work(self.local.service.fetcher.store(), run.lease.key, restored.digest).await
+        {
+            self.report_saved(Timestamp(0)).await;
+        }
+
         let interval = (run.every / 4).clamp(POLL_INTERVAL.0, POLL_INTERVAL.1);
         while !run.ended.is_cancelled() {
             self.repeat_failed(REPEAT_INTERVAL);
@@ -108,10 +114,6 @@ impl Driver<'_> {
 
     /// Continues after the checkpoint that was taken before this node restarted, or that the run started from.
     async fn start(&mut self) -> Result<(), String> {
-        if self.run.restored.is_some() {
-            self.report_saved(Timestamp(0)).await;
-        }
-
         match self.local.saves().newest {
             Some(newest) => self.sequence = newest.sequence.saturating_sub(self.number_of(0)?),
             // It may not have reached another region yet.

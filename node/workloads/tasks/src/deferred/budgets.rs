@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-/// An array's budget, and what an element cost in the cheapest pool at its admission. Amounts are millionths.
+/// An array's budget, and what an element costs in the cheapest pool. Amounts are millionths.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArrayBudget {
     pub currency: String,
@@ -115,6 +115,16 @@ impl TaskReadModel {
     /// What billing last reported as left of an array's budget.
     pub(crate) fn array_funds(&self, array: TaskId) -> Option<u64> {
         self.deferred().lock().funds.get(&array).copied()
+    }
+
+    /// Replaces the arrays' budgets at the current prices.
+    pub(crate) fn set_repriced_budgets(&self, budgets: BTreeMap<TaskId, ArrayBudget>) {
+        self.deferred().lock().repriced = budgets;
+    }
+
+    /// The budget of `array` at the current prices, or else at those of its admission.
+    pub(crate) fn current_budget(&self, array: TaskId, admitted: ArrayBudget) -> ArrayBudget {
+        self.deferred().lock().repriced.get(&array).cloned().unwrap_or(admitted)
     }
 }
 

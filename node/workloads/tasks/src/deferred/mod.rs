@@ -51,6 +51,8 @@ struct Inner {
     events: Vec<TaskEvent>,
     /// What is left of each array's budget, in millionths.
     funds: BTreeMap<TaskId, u64>,
+    /// The budgets of the arrays that have waiting elements, at the current prices.
+    repriced: BTreeMap<TaskId, ArrayBudget>,
 }
 
 /// A set of task ids, as sorted inclusive ranges that do not overlap.
@@ -80,6 +82,7 @@ impl DeferredTasks {
             changed: BTreeSet::new(),
             events: Vec::new(),
             funds: BTreeMap::new(),
+            repriced: BTreeMap::new(),
         };
         Self { inner: Mutex::new(inner), has_work: Notify::new() }
     }

@@ -1,13 +1,16 @@
 //! Checks before each element starts that its user may still submit, and that its array's budget has money left.
 
+use super::driver::stored_document;
 use crate::deferred::ArrayBudget;
 use crate::service::TaskService;
 use consensus_core::admission::TaskKind;
+use consensus_core::negotiation::TaskState;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::{Owner, Permission};
 use node_api::spending::amount_in_words;
 use node_http::authenticate::Authority;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Why the tasks of `principal` may not start.
@@ -46,7 +49,9 @@ impl TaskService {
         }
 
         match admission.and_then(|admission| admission.budget) {
-            Some(budget) if self.parts.is_billed => self.check_funds(id, position, &budget),
+            Some(budget) if self.parts.is_billed => {
+                self.check_funds(id, position, &self.read_model().current_budget(id, budget))
+            }
             _ => Ok(()),
         }
     }
@@ -89,10 +94,39 @@ impl TaskService {
         }
     }
 
+    /// Prices the elements of the arrays with a budget again. An array that had no price at its admission, or a lower one,
+    /// would otherwise release too many, and wait for ever once its rest starts no run.
+    pub(super) async fn reprice_arrays(&self) {
+        let mut arrays = Vec::new();
+        self.deferred().each_open(|task| {
+            let waiting = task.schedule.count(TaskState::Pending) + task.schedule.count(TaskState::Placing);
+            if task.array.is_some() && waiting > 0 {
+                let row = &task.row;
+                arrays.push((row.id, row.principal.clone(), row.prepared.as_ref().unwrap_or(&row.document).clone()));
+            }
+        });
+
+        let mut budgets = BTreeMap::new();
+        for (id, principal, document) in arrays {
+            // Billing reports only on the arrays that have a budget.
+            if self.read_model().array_funds(id).is_none() {
+                continue;
+            }
+
+            let Ok(spec) = stored_document(&document) else { continue };
+            let prices = self.list_prices(Owner::parse(&principal).project, &spec).await.unwrap_or_default();
+            if !prices.is_empty() {
+                budgets.extend(ArrayBudget::of(&spec, &prices).map(|budget| (id, budget)));
+            }
+        }
+        self.read_model().set_repriced_budgets(budgets);
+    }
+
     /// Describes the budget of `array` if its rest starts no run.
     fn used_up_budget(&self, array: TaskId) -> Option<String> {
         let left_micro = self.read_model().array_funds(array)?;
-        let budget = self.deferred_admission(array).ok()??.budget?;
+        let admitted = self.deferred_admission(array).ok()??.budget?;
+        let budget = self.read_model().current_budget(array, admitted);
 
         (budget.elements_max(left_micro) == 0).then(|| {
             format!(

@@ -24,6 +24,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Interval for repeating refused actions, and for finding ends that came without an event.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which arrays with a budget follow changes of prices.
+const REPRICE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until `stop` is cancelled.
 pub(crate) async fn run(service: Arc<TaskService>, stop: CancellationToken) {
@@ -37,7 +39,13 @@ pub(crate) async fn run(service: Arc<TaskService>, stop: CancellationToken) {
             }
         }
     };
-    stop.run_until_cancelled(drive).await;
+    let reprice = async {
+        loop {
+            tokio::time::sleep(REPRICE_INTERVAL).await;
+            service.reprice_arrays().await;
+        }
+    };
+    tokio::join!(stop.run_until_cancelled(drive), stop.run_until_cancelled(reprice));
 }
 
 /// Returns once no schedule is open.
