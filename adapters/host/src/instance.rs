@@ -255,8 +255,13 @@ impl Instance {
                 self.hello.backend, self.hello.version
             )));
         }
-        let config = crate::privileged::checked_config(&self.setting.spec.config, &self.hello.config_schema)
+        let mut config = crate::privileged::checked_config(&self.setting.spec.config, &self.hello.config_schema)
             .map_err(StartFailed::permanent)?;
+
+        // A worker has its own configuration.
+        if !self.setting.requires_devices && self.hello.backend == "local" && self.setting.workers.is_none() {
+            crate::declared_chips::allow_by_default(&mut config, &self.hello.config_schema);
+        }
 
         // The configuration may name chips that only the federation has. `follow_dictionary` repeats a failed call.
         self.dictionary.send_active(&self.setting.spec.name).await;

@@ -32,6 +32,7 @@ pub mod conformance;
 mod container;
 mod copies;
 mod credentials;
+mod declared_chips;
 mod dictionary;
 mod engine;
 pub mod enrolment;

@@ -98,6 +98,7 @@ pub struct PluginHost {
     containers: Option<Arc<Containers>>,
     groups: Option<Arc<Groups>>,
     owner: String,
+    requires_devices: bool,
     to_plugins: watch::Sender<Announcement>,
     /// Kept for a gateway that is set later.
     to_runners: std::sync::Mutex<Announcement>,
@@ -136,6 +137,7 @@ impl PluginHost {
             containers: None,
             groups: None,
             owner: String::new(),
+            requires_devices: true,
             to_plugins: watch::channel(Announcement::default()).0,
             to_runners: std::sync::Mutex::default(),
         })
@@ -146,6 +148,13 @@ impl PluginHost {
     #[must_use]
     pub fn owned_by(mut self, owner: String) -> Self {
         self.owner = owner;
+        self
+    }
+
+    /// Sets the default of `devices.required` for the `local` plugins that are added afterwards.
+    #[must_use]
+    pub fn requiring_devices(mut self, requires_devices: bool) -> Self {
+        self.requires_devices = requires_devices;
         self
     }
 
@@ -258,6 +267,7 @@ impl PluginHost {
             output: Arc::new(output),
             node_version: self.config.node_version.clone(),
             owner: self.owner.clone(),
+            requires_devices: self.requires_devices,
             announcements: self.to_plugins.subscribe(),
             gateway: None,
             traffic: Arc::default(),

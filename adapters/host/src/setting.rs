@@ -33,6 +33,8 @@ pub(super) struct Setting {
     pub(super) node_version: String,
     /// This node's owner ID on shared platforms.
     pub(super) owner: String,
+    /// The default of `devices.required`, if it is a `local` plugin.
+    pub(super) requires_devices: bool,
     pub(super) credentials: Credentials,
     /// What remote plugins learn about the region's nodes.
     pub(super) announcements: watch::Receiver<Announcement>,

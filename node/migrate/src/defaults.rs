@@ -13,6 +13,7 @@ use std::path::Path;
 
 const UP_TO_0_5: &str = r#"# This region ran on Causeway 0.5.0 or earlier, and keeps those releases' defaults. A key that the configuration sets
 # takes precedence. To get today's safer default, delete its line, or this whole file, and restart the node.
+adapters.host.require_devices = false
 adapters.local.devices.required = false
 adapters.local.filter_syscalls = false
 adapters.local.prefer_outbound = false

@@ -67,6 +67,18 @@ fn a_new_standby_and_a_new_backup_get_the_kept_defaults() {
     assert_eq!(kept_in("restored", &ring), kept);
 }
 
+/// The recorded pool `hosted` has a price only for its chips.
+#[test]
+fn a_released_pool_with_free_cores_keeps_its_terms_and_gets_an_alert() {
+    let release = Release("fa05151".to_owned());
+    let ring = ReleasedRing::start(&binary("causeway").unwrap(), &release.file("data.tar.xz"), release.recorded_at());
+    let alerts = |kind: &str| ring.fetch(0, &format!("/v1/alerts?state=open&kind={kind}"));
+
+    ring.wait_until("the alert opens", || alerts("pool_given_away").is_some_and(|page| page.contains("pool hosted")));
+    assert!(!alerts("pool_given_away").unwrap().contains("pool general"));
+    assert!(!alerts("pool_unpriced").unwrap().contains("pool hosted"));
+}
+
 #[test]
 fn a_released_standby_takes_over_with_the_regions_tasks() {
     for release in releases_with_a_standby_and_a_backup() {

@@ -119,9 +119,12 @@ async fn another_regions_gang_gets_machines_from_none_and_they_are_released_when
     let setup = format!("mkdir {folder}/first 2>/dev/null || until [ -e {folder}/second ]; do sleep 0.1; done");
     std::fs::write(ring.folder().join("setup.sh"), setup).unwrap();
     ok(ring, "pool elastic burst --from cloud --max 3 --idle 1s --setup setup.sh");
+    // The other region charges, so it can use only a pool that has a price.
+    ok(ring, "pool change burst --core-price 0");
     let is_known =
         |pool: &Value| pool["name"] == "burst" && pool["classes"][0]["servers"] == 0 && pool["lead_time_s"] == 180;
-    ring.wait_for(1, "/v1/pools", |page| items(page).iter().any(is_known)).await;
+    let is_open = |pool: &Value| is_known(pool) && pool["cordoned"] == false;
+    ring.wait_for(1, "/v1/pools", |page| items(page).iter().any(is_open)).await;
 
     // The reason is that of this pool, not that of the cordoned one that it is made from.
     let id = site.submit(0, "too-large", 4).await;

@@ -47,7 +47,7 @@ fn the_skeleton_in_rust_passes_the_first_part() {
 fn the_whole_suite_needs_no_node() {
     let program = binary("causeway-adapter-local").expect("is built");
     let folder = tempfile::tempdir().expect("a folder");
-    let config = serde_json::json!({ "runs_dir": folder.path().join("runs"), "devices": { "required": false } });
+    let config = serde_json::json!({ "runs_dir": folder.path().join("runs") });
     let command =
         format!("causeway adapter test --program {} --part all --config '{config}' -o json", program.display());
     let output = follow(&command, folder.path());

@@ -164,10 +164,13 @@ impl Gang {
         };
         self.wait("the workers", are_ready).await?;
 
+        // An origin in another region charges, so it can use only a pool that has a price.
+        self.cli(0, &["pool", "change", "workers", "--core-price", "0"])?;
+
         let are_offered = async || {
             let pools = items(&self.get(self.origin(), "/v1/pools").await);
             let has_room = |pool: &Value| pool["classes"][0]["servers"].as_u64() >= Some(self.shape.ranks);
-            pools.iter().any(|pool| pool["name"] == "workers" && has_room(pool))
+            pools.iter().any(|pool| pool["name"] == "workers" && pool["cordoned"] == false && has_room(pool))
         };
         self.wait("the origin to know the workers", are_offered).await
     }

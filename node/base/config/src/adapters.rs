@@ -161,6 +161,8 @@ section! {
         pub pending_ms: u64 = 7_200_000,
         /// Overrides of `pending_ms` by plugin name, as in `{ slurm-east = 86400000 }`.
         pub pending_ms_by_plugin: BTreeMap<String, u64> = BTreeMap::new(),
+        /// The default of `devices.required` in the `config` of a `causeway-adapter-local` plugin.
+        pub require_devices: bool = true,
     }
 }
 

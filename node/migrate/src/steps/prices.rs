@@ -9,6 +9,12 @@ use node_storage::{Table, tables};
 const KEEP_TERMS: Table<(), bool> = Table::json(tables::POOL_PRICE_TERMS).under(b"keep");
 
 pub(super) fn run(records: &Records) -> Result<(), StoreError> {
+    // Records without any row are from the first start of a new region.
+    let is_empty = tables::ALL.iter().all(|(_, table)| records.range(*table, &[], None, false).next().is_none());
+    if is_empty {
+        return Ok(());
+    }
+
     let mut batch = RecordBatch::default();
     KEEP_TERMS.put(&mut batch, &(), &true);
     records.write_unsynced(batch)

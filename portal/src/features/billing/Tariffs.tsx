@@ -53,6 +53,10 @@ const t = texts({
     '资源池按自身价格计费。通过资费可设置有效期、分时价格、折扣和用量返利。',
   ],
   dates: ['Optional: its days. Without them it applies from today on', '可选：有效期。不填则自今日起生效'],
+  fillPrices: [
+    'Enter each price. 0 gives that capacity to other regions free of charge',
+    '请填写每项价格。填 0 表示将该资源免费提供给其他区域',
+  ],
   nightRate: ['Optional: another price for a time of day', '可选：分时价格'],
   discount: ["Optional: discounts by the buyer's region", '可选：按购买方区域给予折扣'],
   rebate: ["Optional: a rebate on a month's amount above a threshold", '可选：月度金额超出阈值部分的返利'],
@@ -67,6 +71,11 @@ const states = enumeration({
 
 type Tariff = Schema['TariffDetails'];
 
+/** A price that the pool lacks is left blank, so that the file is refused until someone has chosen one. */
+function stated(micro?: number): string {
+  return micro ? decimal(micro) : '';
+}
+
 /** A file to start from, with the pool's current prices. */
 function template(pool?: Schema['PoolView']): string {
   const name = pool?.name ?? 'general';
@@ -77,10 +86,11 @@ currency = "${pool && pool.currency !== 'XXX' ? pool.currency : 'CNY'}"
 # first_day = ${dayjs().year()}-01-01
 # last_day = ${dayjs().year()}-12-31
 
+# ${t.fillPrices}
 [price]
-cpu_core_hour = ${decimal(pool?.cpu_core_hour_micro ?? 0)}
-memory_gib_hour = ${decimal(pool?.memory_gib_hour_micro ?? 0)}
-chip_hour = ${decimal(pool?.chip_hour_micro ?? 0)}
+cpu_core_hour = ${stated(pool?.cpu_core_hour_micro)}
+memory_gib_hour = ${stated(pool?.memory_gib_hour_micro)}
+chip_hour = ${stated(pool?.chip_hour_micro)}
 
 # ${t.nightRate}
 # [[rate]]

@@ -115,6 +115,7 @@ impl Plugins {
             knows_chip: Arc::new(move |chip| current().chips.get(&chip.model).is_some()),
         })?;
         let host = host.owned_by(owner).with_worker_settings(config.local_sandbox().into());
+        let host = host.requiring_devices(config.adapters.host.require_devices);
         let mut gateway = None;
         let host = match gateway_config(config) {
             Some(settings) => {

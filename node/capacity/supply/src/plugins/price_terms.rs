@@ -2,7 +2,8 @@
 //! members charge, and whether the pool is *given away*.
 //!
 //! A migration can ask that the pools keep their terms. Each pool's prices are then recorded at the next start, and one
-//! that is absent counts as 0 until the operator changes them.
+//! that is absent counts as 0 until the operator changes them. Earlier releases stored an absent price as 0, so a 0
+//! from before the upgrade is reported for as long as it stays.
 
 use super::manager::{Plugins, lock};
 use consensus_store::{RecordBatch, Records, StoreError};
@@ -25,6 +26,14 @@ pub(super) struct PriceTerms {
     kept: Mutex<BTreeMap<String, StatedPrice>>,
 }
 
+/// Whether `current` has a price that nobody may have chosen: it is unchanged since the upgrade, or still has a 0 of then.
+fn is_inherited(kept: &StatedPrice, current: &StatedPrice) -> bool {
+    let cores = (kept.cpu_core_hour_micro, current.cpu_core_hour_micro);
+    let chips = (kept.chip_hour_micro, current.chip_hour_micro);
+
+    kept == current || [cores, chips].contains(&(Some(0), Some(0)))
+}
+
 impl PriceTerms {
     pub fn new(records: Records) -> Self {
         Self { records, kept: Mutex::default() }
@@ -38,7 +47,7 @@ impl PriceTerms {
 
         for row in KEPT_PRICES.rows(&self.records) {
             let (pool, price) = row?;
-            if current.get(&pool) == Some(&price) {
+            if current.get(&pool).is_some_and(|current| is_inherited(&price, current)) {
                 kept.insert(pool, price);
             } else {
                 KEPT_PRICES.set(&mut batch, &pool, None);
@@ -59,6 +68,13 @@ impl PriceTerms {
 
     fn is_kept(&self, pool: &Pool) -> bool {
         lock(&self.kept).get(&pool.name) == Some(&pool.price)
+    }
+
+    /// The names of those of `pools` that have a price from before the upgrade.
+    fn inherited(&self, pools: &[Pool]) -> BTreeSet<String> {
+        let kept = lock(&self.kept);
+        let pools = pools.iter().filter(|pool| kept.get(&pool.name).is_some_and(|old| is_inherited(old, &pool.price)));
+        pools.map(|pool| pool.name.clone()).collect()
     }
 
     /// The prices that each of `pools` lacks, if any.
@@ -94,8 +110,7 @@ impl Plugins {
 
     /// The pools that keep their terms, so that a price of 0 may be one that nobody chose.
     pub fn pools_with_kept_terms(&self) -> BTreeSet<String> {
-        let config = lock(&self.config);
-        config.pools.iter().filter(|pool| self.price_terms.is_kept(pool)).map(|pool| pool.name.clone()).collect()
+        self.price_terms.inherited(&lock(&self.config).pools)
     }
 
     /// The stated prices of a plugin's pools, apart from those that are defined at run time.
@@ -138,5 +153,28 @@ mod tests {
         assert_eq!(lacking_after_start(&records, &[pool("old", None), pool("new", None)]), ["new"]);
         assert_eq!(lacking_after_start(&records, &[pool("old", Some(5))]), ["old"]);
         assert_eq!(lacking_after_start(&records, &[pool("old", None)]), ["old"]);
+    }
+
+    #[test]
+    fn a_zero_from_before_the_upgrade_is_reported_until_it_is_replaced() {
+        let folder = tempfile::tempdir().unwrap();
+        let records = Records::open(&folder.path().join("records")).unwrap();
+        let mut batch = RecordBatch::default();
+        KEEP_TERMS.put(&mut batch, &(), &true);
+        records.write_unsynced(batch).unwrap();
+
+        let is_reported_after_start = |core_micro: u64, chip_micro: u64| {
+            let mut pools = [pool("old", Some(chip_micro))];
+            pools[0].price.cpu_core_hour_micro = Some(core_micro);
+
+            let terms = PriceTerms::new(records.clone());
+            records.write_unsynced(terms.load(&pools).unwrap()).unwrap();
+            terms.inherited(&pools).contains("old")
+        };
+
+        assert!(is_reported_after_start(0, 0));
+        assert!(is_reported_after_start(0, 5));
+        assert!(!is_reported_after_start(1, 5));
+        assert!(!is_reported_after_start(0, 5));
     }
 }

@@ -121,6 +121,9 @@ impl PluginUnderTest {
             knows_chip: Arc::new(|_| true),
         })
         .map_err(|error| failed(&error))?;
+        // The suite declares chips that the machine need not have.
+        let host = host.requiring_devices(false);
+
         let launch = ProgramSpec { path: program, args: args.to_vec(), sha256: ContentDigest::of(&bytes) }.into();
         let spec = PluginSpec {
             name: NAME.to_owned(),

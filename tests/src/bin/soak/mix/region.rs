@@ -464,7 +464,7 @@ impl Region {
     /// Replaces the tariff of `pool` by one with `factor` times the usual prices. `more` continues its table of prices.
     pub fn set_tariff(&self, pool: &str, factor: u32, more: &str) -> anyhow::Result<()> {
         let tariff = format!(
-            "name = '{pool}'\npool = '{pool}'\ncurrency = 'CNY'\nfirst_day = 2020-01-01\n\
+            "name = '{pool}'\npool = '{pool}'\ncurrency = 'CNY'\ntime_zone = 'UTC'\nfirst_day = 2020-01-01\n\
              [price]\n{}storage_tb_month = 100000\n{more}",
             self.prices(factor)
         );
