@@ -27,7 +27,7 @@ pub(super) fn run(records: &Records) -> Result<(), StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::steps::testing::{fields, open, put};
+    use crate::steps::testing::{fields, open, put, recorded};
     use serde_json::json;
 
     #[test]
@@ -42,5 +42,20 @@ mod tests {
         run(&records).unwrap();
 
         assert_eq!(POOLS.get(&records, &name).unwrap(), Some(pool_with(json!("releasing"))));
+    }
+
+    #[test]
+    fn no_recorded_pool_keeps_a_count_of_attempts() {
+        let (_folder, records) = open();
+        let name = "cloud".to_owned();
+        let counts_attempts = |pool: &Fields| json!(pool).to_string().contains(r#""releasing":{"#);
+        let pools = recorded("ELASTIC_POOLS");
+        assert!(pools.iter().any(counts_attempts));
+
+        for pool in pools {
+            put(&records, POOLS, &name, &pool);
+            run(&records).unwrap();
+            assert!(!counts_attempts(&POOLS.get(&records, &name).unwrap().unwrap()));
+        }
     }
 }
