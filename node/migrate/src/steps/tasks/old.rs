@@ -13,8 +13,8 @@ use consensus_core::custody::{Binding, CancelMark, CustodyRecord, EndMark};
 use consensus_core::negotiation::recovery::TaskCopy;
 use consensus_core::negotiation::{
     self, Actor, Answer, Attempt, BUDGET_PRINCIPAL, Canceller, Cause, ChargingTerms, CreditTerm, EventFacts, EventKind,
-    External, LeaseFacts, LeasePhase, LeaseRecord, Line, Need, Pin, Refused, RunOutcome, Seats, Target, TaskEvent,
-    TaskFacts, TaskRecord, TaskState, Terms,
+    External, KeptServers, LeaseFacts, LeasePhase, LeaseRecord, Line, Need, Pin, Refused, RunHistory, RunOutcome,
+    Seats, Target, TaskEvent, TaskFacts, TaskRecord, TaskState, Terms,
 };
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -50,6 +50,25 @@ struct Profile {
     kind: RunKind,
     needs: TaskNeeds,
     guest: Option<Guest>,
+}
+
+#[derive(Default, Deserialize)]
+struct History {
+    provider: Option<MemberId>,
+    has_started: bool,
+    saved_by: Option<Fence>,
+    setbacks: u32,
+    unsaved_runs: u32,
+    free_runs: u32,
+    used_ms: u64,
+    kept: Option<(MemberId, Timestamp, KeptServers)>,
+}
+
+impl From<History> for RunHistory {
+    fn from(old: History) -> Self {
+        let History { provider, has_started, saved_by, setbacks, unsaved_runs, free_runs, used_ms, kept } = old;
+        Self { provider, has_started, saved_by, setbacks, unsaved_runs, free_runs, used_ms, kept, ..Self::default() }
+    }
 }
 
 fn run_profile(tags: &Tags) -> Result<Option<RunProfile>, UnconvertibleTag> {
@@ -137,7 +156,7 @@ impl Custody {
             booking: tags.get(tags::BOOKING)?,
             failed_regions: tags.get_or_default(tags::FAILED_REGIONS)?,
             evictions: tags.get_or_default(tags::EVICTIONS)?,
-            history: tags.get_or_default(tags::RUN_HISTORY)?,
+            history: tags.get_or_default::<History>(tags::RUN_HISTORY)?.into(),
             spot: tags.get_or_default(tags::SPOT_HISTORY)?,
             charged_runs: tags.get_or_default(tags::CHARGED_RUNS)?,
             checkpoint_egress_run: tags.get(tags::CHECKPOINT_EGRESS_RUN)?,
