@@ -15,7 +15,6 @@ mod idle;
 mod limit;
 mod names;
 mod orphans;
-mod quotes;
 mod recovery;
 pub mod routes;
 mod service;

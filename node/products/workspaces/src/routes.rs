@@ -1,8 +1,9 @@
 //! `/v1/workspaces`: the workspaces of the project that `X-Project` names.
 
+mod quotes;
+
 use crate::Workspaces;
 use crate::limit::Extension;
-use crate::quotes;
 use crate::service::{Definition, Key, state_of};
 use crate::spec::{self, Document};
 use crate::task::{document_of, fields, validated, volume_of};

@@ -1,3 +1,5 @@
+//! Tests of the totals of costs.
+
 use super::kept::{self, Changes, Settled};
 use super::spending::Groups;
 use consensus_store::{RecordBatch, Records};

@@ -37,6 +37,7 @@ pub mod roster_age;
 mod scorer;
 mod showing;
 mod statements;
+mod summary;
 pub mod testing;
 mod traces;
 mod undecided;

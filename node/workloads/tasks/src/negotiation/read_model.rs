@@ -15,15 +15,14 @@
 
 use super::index::TaskIndex;
 use super::labels::{Labels, provider_of};
+use super::summary::{advance, follow};
 use crate::copies::Repairs;
 use crate::deferred::DeferredTasks;
 use crate::records::{Summary, TaskRecords, TaskRecordsError};
 use consensus_base::shared::Shared;
 use consensus_base::time::Timestamp;
 use consensus_core::custody::{CustodyRecord, Durability};
-use consensus_core::negotiation::{
-    Attempt, Decision, EndedRun, EventKind, LeaseRecord, Record, TaskEvent, TaskRecord, TaskState,
-};
+use consensus_core::negotiation::{Attempt, Decision, EndedRun, LeaseRecord, Record, TaskEvent, TaskRecord, TaskState};
 use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -669,33 +668,5 @@ impl TaskReadModel {
     /// Subscribes to new events of all tasks.
     pub fn watch(&self) -> broadcast::Receiver<(u64, Arc<TaskEvent>)> {
         self.watchers.subscribe()
-    }
-}
-
-/// Applies one event to a summary.
-fn advance(summary: &mut Summary, event: &TaskEvent) {
-    summary.state = event.state;
-    summary.events = summary.events.max(event.seq);
-    summary.reason = event.shows(summary.reason.take());
-    match event.kind {
-        EventKind::Started => {
-            summary.started.get_or_insert(event.at);
-        }
-        EventKind::Accepted => {
-            summary.decided_ms.get_or_insert(event.at.0.saturating_sub(summary.submitted.0));
-        }
-        EventKind::Ended => summary.ended = Some(event.at),
-        _ => {}
-    }
-}
-
-/// Updates a summary from the custody record, because the `Ended` event may never have reached this node.
-fn follow(summary: &mut Summary, custody: &CustodyRecord) {
-    (summary.events, summary.state) = (custody.events, custody.state);
-    if let Some(end) = custody.end.as_ref().filter(|_| custody.closed) {
-        summary.ended.get_or_insert(end.at);
-        summary.reason.clone_from(&end.reason);
-    } else if !custody.state.is_ended() {
-        summary.ended = None;
     }
 }
