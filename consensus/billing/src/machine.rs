@@ -255,6 +255,12 @@ impl<S: Store> Billing<S> {
         self.seller.watch(&mut self.book, until);
     }
 
+    /// Notes that `buyer`, or with `None` every buyer, was out of reach until now. Its budgets count that time only once a
+    /// receipt covers it, so each of its priced runs gets one as soon as it is known to run.
+    pub fn note_outage(&mut self, buyer: Option<MemberId>) {
+        self.seller.note_outage(&self.book, buyer);
+    }
+
     /// Handles a message from the authenticated member `from`. `owns` tells whether a key is a member's.
     pub fn receive(
         &mut self,

@@ -73,6 +73,8 @@ pub(crate) struct Seller {
     restored: BTreeSet<RunId>,
     /// For leases whose end is observed next, the time from their task's cancellation until that arrived here.
     stop_delays: BTreeMap<RunId, Range<Timestamp>>,
+    /// The runs that get a receipt as soon as they are known to run, because their buyer could not follow them.
+    early: BTreeSet<RunId>,
 }
 
 impl Seller {
@@ -91,6 +93,7 @@ impl Seller {
             unreported: Default::default(),
             restored: BTreeSet::new(),
             stop_delays: BTreeMap::new(),
+            early: BTreeSet::new(),
         }
     }
 
@@ -170,6 +173,15 @@ impl Seller {
                 && book.sale(*run).is_some_and(|sale| sale.freezes && sale.meter.phase == Phase::Running)
         };
         self.unreported = (now, book.live(Side::Provider).filter(is_expected).collect());
+    }
+
+    /// See [`crate::Billing::note_outage`].
+    pub fn note_outage(&mut self, book: &Book<impl Store>, buyer: Option<MemberId>) {
+        let is_affected = |run: &RunId| {
+            Subject::of(*run) == Subject::Task
+                && book.sale(*run).is_some_and(|sale| buyer.is_none_or(|buyer| buyer == sale.buyer))
+        };
+        self.early.extend(book.live(Side::Provider).filter(is_affected));
     }
 
     /// A backend that has not reported on a run since this node started has not renewed its lease either.
@@ -263,6 +275,10 @@ impl Seller {
                 let phase = if seen == Observation::Running(run) { Phase::Running } else { Phase::Frozen };
                 self.unreported.1.remove(&run);
                 if let Some(sale) = book.sale_mut(run) {
+                    // Only a receipt shows the buyer how long the run worked before it froze.
+                    if sale.meter.phase == Phase::Frozen && phase == Phase::Running {
+                        self.early.insert(run);
+                    }
                     sale.enter(at, phase);
                 }
             }
@@ -515,6 +531,8 @@ impl Seller {
         if is_due(self.checkpoint_at, CHECKPOINT_MS) {
             self.checkpoint_at = Timestamp(now.0 + CHECKPOINT_MS);
             self.watch(book, now);
+
+            let early = std::mem::take(&mut self.early);
             for run in book.live(Side::Provider) {
                 let Some(sale) = book.sale(run).filter(|sale| !sale.is_ended()) else { continue };
                 // The buyer of a booking learns only from receipts that its time is free.
@@ -523,9 +541,15 @@ impl Seller {
                 let covered_ms = sale.receipts.latest().map_or(0, |latest| elapsed_ms(latest.receipt.usage));
                 // A custodian names the region that pays in its response to the first receipt.
                 let is_adopted = Subject::of(run) == Subject::Task && run.fence.epoch.counter > 1;
-                let every_ms = if is_adopted && covered_ms == 0 { 1 } else { self.config.interim_every_ms };
+                let is_early = early.contains(&run) && sale.terms.price_hour_micro > 0;
+                let is_running = sale.meter.phase == Phase::Running && !self.unreported.1.contains(&run);
+                let is_urgent = (is_adopted && covered_ms == 0) || (is_early && is_running);
+
+                let every_ms = if is_urgent { 1 } else { self.config.interim_every_ms };
                 if elapsed_ms(sale.usage(now)) >= covered_ms.saturating_add(every_ms) {
                     self.issue(run, sale, Kind::Interim, now);
+                } else if is_early {
+                    self.early.insert(run);
                 }
             }
         }

@@ -4,6 +4,7 @@ use super::world::{FEDERATION, PRICE, World, identity, member};
 use crate::estimate::{Activity, Estimates};
 use crate::ledger::Account::Partner;
 use crate::money::Currency;
+use crate::observation::Observation;
 use crate::prepaid::{Account, Holder, Level, Load, Voucher};
 use consensus_base::time::Timestamp;
 
@@ -52,6 +53,45 @@ fn time_that_could_not_be_checked_counts_only_with_a_receipt() {
     world.finish(deal, 20_000);
     world.pass(40_000);
     assert_eq!(check(&mut world, &mut estimates, deal.run, false), (20_000, None));
+}
+
+/// The checked cost and the whole estimate of the only run that node 0 has bought, at its first check after a restart.
+fn cost_after_restart(world: &mut World) -> (u64, u64) {
+    let (_, runs) = Estimates::default().check(&mut world.nodes[0].billing, world.now, &[].into()).unwrap();
+    (runs[0].checked_micro, runs[0].checked_micro + runs[0].unchecked_micro)
+}
+
+#[test]
+fn a_thawed_run_counts_with_its_work_before_the_freeze_and_without_the_frozen_time() {
+    let mut world = World::new(0);
+    let deal = world.start(0, 1);
+    world.nodes[0].is_cut_off = true;
+    world.pass(5_000);
+    world.observe(1, Observation::Frozen(deal.run));
+    world.pass(30_000);
+
+    world.nodes[0].is_cut_off = false;
+    world.observe(1, Observation::Running(deal.run));
+    world.pass(2_000);
+
+    let (checked_micro, estimated_micro) = cost_after_restart(&mut world);
+    assert!((5_000..=7_000).contains(&checked_micro), "{checked_micro}");
+    assert_eq!(estimated_micro, 7_000);
+}
+
+#[test]
+fn a_buyer_that_returns_gets_one_early_receipt_for_a_run_that_continued() {
+    let mut world = World::new(0);
+    let deal = world.start(0, 1);
+    world.pass(1_000);
+    world.nodes[1].billing.note_outage(Some(member(2)));
+    world.pass(3_000);
+    assert_eq!(cost_after_restart(&mut world), (0, 4_000), "another buyer has returned");
+
+    world.nodes[1].billing.note_outage(Some(member(0)));
+    world.pass(4_000);
+    assert_eq!(cost_after_restart(&mut world), (4_000, 8_000));
+    assert_eq!(world.receipts(deal)[1].agreed().map(|receipt| receipt.sequence), Some(1));
 }
 
 #[test]

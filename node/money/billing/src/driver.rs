@@ -19,7 +19,7 @@ use cpi::ids::MemberId;
 use node_api::access::DEFAULT_PROJECT;
 use node_api::time::read;
 use node_membership::known::KnownMembers;
-use node_mesh::{MeshHandle, StreamClass};
+use node_mesh::{MeshHandle, PeerEvent, StreamClass};
 use node_storage::gate::{self, Action};
 use node_supply::operations::service::OperationService;
 use node_tasks::negotiation::{NegotiationHandle, TaskReadModel};
@@ -29,6 +29,7 @@ use node_telemetry::spawn::spawn_blocking;
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::broadcast::{self, error::TryRecvError};
 use tokio_util::sync::CancellationToken;
 
 /// How long inputs accumulate before a tick. A crash loses them; they are recovered from placement's records.
@@ -138,8 +139,11 @@ pub(crate) fn start_driver(
         }
         backlog::replay(&mut billing, &store)?;
         billing.note_extended_leases(crate::planned_stop::take(&store.records));
+        billing.note_outage(None);
+
+        let events = mesh.events();
         let unsent = Unsent::default();
-        Ok(Driver { me, own_key, billing, store, inbox: queue, members, mesh, unsent, unconfirmed, disputes })
+        Ok(Driver { me, own_key, billing, store, inbox: queue, members, mesh, events, unsent, unconfirmed, disputes })
     };
     let meter = async move {
         let Some(allocations) = allocations else { return drive(open, &stopping).await };
@@ -240,6 +244,7 @@ struct Driver {
     inbox: Arc<Inbox>,
     members: KnownMembers,
     mesh: MeshHandle,
+    events: broadcast::Receiver<PeerEvent>,
     unsent: Unsent,
     unconfirmed: Gauge,
     disputes: Gauge,
@@ -249,6 +254,8 @@ impl Driver {
     fn tick(&mut self) -> Result<(), StoreError> {
         // The state machine takes no input until its last commit is stored.
         self.flush()?;
+        self.note_connections();
+
         let may_close = gate::allows(Action::CloseMonth);
         // Read the clock first, so that no observation of a later tick is older than this tick's meter readings.
         let began = read();
@@ -276,6 +283,18 @@ impl Driver {
             self.inbox.append(|push| reads.into_iter().for_each(|read| push(Input::Read(read))));
         }
         written
+    }
+
+    /// Treats each new connection as the end of an outage. Polling is enough: ticks are frequent while a meter runs.
+    fn note_connections(&mut self) {
+        loop {
+            match self.events.try_recv() {
+                Ok(PeerEvent::Connected(member)) => self.billing.note_outage(Some(member)),
+                Ok(PeerEvent::Disconnected(_)) => {}
+                Err(TryRecvError::Lagged(_)) => self.billing.note_outage(None),
+                Err(TryRecvError::Empty | TryRecvError::Closed) => return,
+            }
+        }
     }
 
     fn handle(&mut self, input: Input, reads: &mut Vec<Read>) {
