@@ -83,7 +83,7 @@ reasons! {
     BudgetExceeded, "budget_exceeded", 11, Submitter, false, "A budget of the task or of its project does not allow the cost.", "Raise the budget or the quote that the detail names, or add a budget in the price's currency.";
     QuotaExceeded, "quota_exceeded", 12, Provider, true, "A quota has no room for the request.", "Wait for other tasks to end or stored data to expire, or ask the region's operator to raise the quota.";
     DeadlineTooSoon, "deadline_too_soon", 13, Submitter, false, "The task cannot start before its deadline.", "Set a later `deadline`.";
-    PoolCordoned, "pool_cordoned", 20, Provider, true, "The pool accepts no new work.", "Wait, or ask its operator: it is cordoned or inactive, or its partner is suspended or expired.";
+    PoolCordoned, "pool_cordoned", 20, Provider, true, "The pool accepts no new work.", "Wait, or ask its operator: it is cordoned, inactive or unpriced, or its partner is suspended or expired.";
     RegionDraining, "region_draining", 21, Provider, true, "The region is being drained.", "Other regions are tried automatically.";
     NoCapacityNow, "no_capacity_now", 22, Provider, true, "All suitable servers are currently in use.", "The task waits and retries; `task explain` shows its position.";
     Fragmented, "fragmented", 23, Provider, true, "There is enough free capacity in total, but not on any one server.", "Request fewer resources per server, or wait.";

@@ -1,6 +1,4 @@
 //! Records in a task's history what its run reports about checkpoints and stalls, and about what it waits for.
-//!
-//! The events have kinds that release 0.1.0 can read.
 
 use super::Origin;
 use crate::negotiation::event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent};

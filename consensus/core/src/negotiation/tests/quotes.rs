@@ -6,7 +6,7 @@ use crate::admission::Quote;
 use crate::catalogue::Update;
 use crate::negotiation::*;
 use consensus_base::time::Timestamp;
-use cpi::resource::{GIB, PriceList, Quantity, VolumePlace};
+use cpi::resource::{GIB, MissingPrices, PriceList, Quantity, VolumePlace};
 use cpi::task::TaskDocument;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -188,6 +188,24 @@ fn a_task_that_must_wait_for_a_pool_without_servers_is_not_quoted_as_free() {
     assert_eq!(quote_beside_empty_pool(true, 1).total_micro("CNY"), None);
     assert_eq!(quote_beside_empty_pool(false, 1).total_micro("CNY"), Some(0), "it can run free of charge");
     assert_eq!(quote_beside_empty_pool(true, 0).total_micro("CNY"), Some(0), "it may not use that region");
+}
+
+#[test]
+fn a_task_that_must_wait_for_a_pools_price_is_not_quoted_as_free() {
+    let mut net = Net::of(&[(0, 0), (2, 8)], NegotiationConfig::default());
+    let mut pools = net.nodes[1].pools.clone();
+    pools[0].spec.price = PriceList::default();
+    net.feed(1, Input::Pools(pools));
+
+    let missing_prices = [("p".to_owned(), MissingPrices { cores: true, chips: true })].into();
+    net.feed(1, Input::Restrict(Restrictions { missing_prices, ..Restrictions::default() }));
+    net.update(1, |machine, _| machine.restore_members_charge());
+    publish(&mut net, 100);
+    assert_eq!(priced(&net, &document(json!({}))).1, []);
+
+    net.feed(1, Input::Restrict(Restrictions::default()));
+    publish(&mut net, 101);
+    assert_eq!(priced(&net, &document(json!({}))).1.len(), 1, "a stated price of zero is a price");
 }
 
 #[test]

@@ -34,7 +34,8 @@ impl Negotiator {
 
     /// The price of `task` in each class where `project` could run it. `need` is a result of [`Self::with_shares`].
     ///
-    /// It is empty if the price is unknown: no class suits the task, or it must wait for a pool that has no servers yet.
+    /// It is empty if the price is unknown: no class suits the task, or it must wait for a pool that has no servers or no
+    /// price yet.
     pub fn list_prices(
         &self,
         project: &str,
@@ -56,16 +57,22 @@ impl Negotiator {
 
         let mut prices = Vec::new();
         let mut has_open_pool = false;
+        let mut has_unpriced_pool = false;
         for (small, way) in smallest.variants.iter().zip(&need.variants) {
             let classes = origin.suitable_at(&request, (small, features), project, |(_, why)| why.code.is_retryable());
             for (member, wanted) in classes {
                 let Some(region) = origin.directory.get(member) else { continue };
+                if wanted.pool.cordoned && region.terms(wanted.pool).is_some_and(|terms| terms.is_unpriced) {
+                    has_unpriced_pool = true;
+                    continue;
+                }
+
                 let place = QuotedClass::new(member, region, Wanted { way, ..wanted }, end);
 
                 let is_draining = region.digest.as_ref().is_some_and(|digest| digest.draining);
                 has_open_pool |= !wanted.pool.cordoned && !is_draining;
 
-                let hour_micro = place.highest_hour_micro(features, self.pricing_time);
+                let hour_micro = place.highest_hour_micro(features);
                 let listed_micro = place.wanted.hour_micro(&place.quantity);
                 prices.push(ListPrice {
                     currency: wanted.pool.price.currency.to_string(),
@@ -78,7 +85,7 @@ impl Negotiator {
 
         // A free pool that takes no work must not set a quote of zero, which would keep the task out of the new pool.
         let is_free = prices.iter().all(|price| price.hour_micro == 0 && price.egress_micro == 0);
-        if is_free && !has_open_pool && origin.has_empty_pool(&request, features) {
+        if is_free && !has_open_pool && (has_unpriced_pool || origin.has_empty_pool(&request, features)) {
             return Vec::new();
         }
         prices
@@ -147,9 +154,7 @@ struct QuotedClass<'a> {
     wanted: Wanted<'a>,
     /// The lease, over all ranks.
     quantity: Quantity,
-    /// When the task's last quoted run would end there.
-    end: Timestamp,
-    /// The rates until then. Empty if the pool publishes none.
+    /// The rates until the task's last quoted run would end there. Empty if the pool publishes none.
     rates: Vec<ClassRate>,
 }
 
@@ -165,14 +170,13 @@ impl<'a> QuotedClass<'a> {
 
         let coming = terms.and_then(|terms| terms.coming.as_deref());
         let rates = coming.map(|coming| coming.until(&class.name, end).collect()).unwrap_or_default();
-        Self { member, region, wanted, quantity: way.in_all(&each), end, rates }
+        Self { member, region, wanted, quantity: way.in_all(&each), rates }
     }
 
-    fn highest_hour_micro(&self, features: JobFeatures, now: Timestamp) -> u64 {
+    fn highest_hour_micro(&self, features: JobFeatures) -> u64 {
         let at_rate = |rate: &ClassRate| Wanted { price: rate.price, ..self.wanted }.hour_micro(&self.quantity);
         let listed_micro = self.wanted.hour_micro(&self.quantity);
-        let coming_micro = self.rates.iter().map(at_rate).max().or_else(|| self.outlook_hour_micro(listed_micro, now));
-        let guaranteed_micro = listed_micro.max(coming_micro.unwrap_or(0));
+        let guaranteed_micro = self.rates.iter().map(at_rate).fold(listed_micro, u64::max);
         if !features.contains(JobFeatures::SPOT) {
             return guaranteed_micro;
         }
@@ -181,21 +185,6 @@ impl<'a> QuotedClass<'a> {
         let spot_permille = self.rates.iter().map(|rate| rate.spot_permille).max().unwrap_or(0);
         let later_micro = scaled_up(guaranteed_micro, spot_permille.into(), 1000);
         later_micro.max(self.region.price_for(&self.wanted.pool.name, features, guaranteed_micro))
-    }
-
-    /// Release 0.4.0 publishes only the hourly price of a whole server, for two days. The task's price is taken to rise
-    /// in proportion.
-    fn outlook_hour_micro(&self, listed_micro: u64, now: Timestamp) -> Option<u64> {
-        let Wanted { pool, class, price, .. } = self.wanted;
-        let outlook = self.region.terms(pool)?.outlook.as_deref()?;
-        let by_hour = (outlook.hour..=self.end.0 / HOUR_MS).zip(&outlook.classes.get(&class.name)?.server_hour_micro);
-        let highest_micro = by_hour.filter(|(hour, _)| *hour >= now.0 / HOUR_MS).map(|(_, micro)| *micro).max()?;
-
-        let server_micro = price.hour_micro(&class.per_server, &class.per_server);
-        if server_micro == 0 {
-            return Some(highest_micro.saturating_mul(self.wanted.way.ranks.into()));
-        }
-        Some(scaled_up(listed_micro, highest_micro, server_micro))
     }
 
     /// The most for what one run sends to the task's origin.
