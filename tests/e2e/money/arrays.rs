@@ -28,6 +28,7 @@ async fn an_array_is_quoted_and_charged_at_most_its_budget_also_if_it_is_retried
         }
         let task = ended(&client, &id, WAIT_TIMEOUT).await.unwrap();
         assert!(task["state"] == "failed" && task["reason"]["code"] == "budget_exceeded", "{task}");
+        assert!(text(&task["reason"]["next_step"]).contains("with a new budget"), "{task}");
         assert!(task["array"]["states"]["succeeded"].as_u64().unwrap() >= 1, "{task}");
     }
 

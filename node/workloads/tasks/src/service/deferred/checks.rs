@@ -128,11 +128,7 @@ impl TaskService {
         let admitted = self.deferred_admission(array).ok()??.budget?;
         let budget = self.read_model().current_budget(array, admitted);
 
-        (budget.elements_max(left_micro) == 0).then(|| {
-            format!(
-                "{}, which starts no further element; submit the remaining indices with a new budget",
-                rest_in_words(&budget, left_micro)
-            )
-        })
+        let is_used_up = budget.elements_max(left_micro) == 0;
+        is_used_up.then(|| format!("{}, which starts no further element", rest_in_words(&budget, left_micro)))
     }
 }

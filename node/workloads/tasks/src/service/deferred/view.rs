@@ -74,6 +74,9 @@ impl TaskService {
                 reason.sentence = "The task waits for other tasks to end.".to_owned();
                 reason.next_step = "No action needed: those in `after_any` need not succeed.".to_owned();
             }
+            if let Some(reason) = reason.as_mut().filter(|_| task.schedule.is_unpaid()) {
+                reason.next_step = "A retry adds no money: submit the remaining indices with a new budget.".to_owned();
+            }
             if let (Some(reason), Some(build)) = (reason.as_mut(), task.build) {
                 self.explain_build(reason, build, task.schedule.snapshot().after.contains(&build));
             }
