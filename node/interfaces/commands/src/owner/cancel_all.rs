@@ -100,7 +100,10 @@ async fn stop(context: &Context, work: &Work) -> Result<Value, CliError> {
     };
 
     let client = context.client()?.in_project(Some(owner.project.clone()));
-    let path = format!("/v1/{}s/{}", owner.kind.noun(), encode(&text_at(&owner.view, "id|name")));
+
+    // The routes of services and workspaces take only names.
+    let key = if owner.kind == OwnerKind::Machine { text_at(&owner.view, "id") } else { owner.name.clone() };
+    let path = format!("/v1/{}s/{}", owner.kind.noun(), encode(&key));
     match owner.kind {
         OwnerKind::Service => {
             client.post(&format!("{path}/scale"), json!({ "min_replicas": 0, "max_replicas": 0 })).await
