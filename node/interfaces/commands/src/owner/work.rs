@@ -177,9 +177,12 @@ impl Work {
                 item["project"] = row.task.project.as_str().into();
             }
             Subject::Owner(owner) => {
-                for field in ["name", "id", "state", "project"] {
+                for field in ["name", "state", "project"] {
                     item[field] = owner.view[field].clone();
                 }
+
+                // Commands take a service or a workspace only by its name.
+                item["id"] = if owner.kind == OwnerKind::Machine { owner.view["id"].clone() } else { Value::Null };
             }
         }
         item
