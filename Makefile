@@ -150,7 +150,7 @@ e2e: build ## end-to-end tests: TEST=part_of_a_name
 
 LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
 	$(wildcard adapters/entry/src/ranks/*.sh adapters/entry/src/*.sh node/products/workspaces/src/*.sh node/products/streams/src/apps/*.sh node/base/api/src/*.sh tests/e2e/jobs/entering/*.sh tests/e2e/jobs/serving/*.sh tests/e2e/jobs/gateway/*.sh) \
-	$(wildcard configs/checks/*.sh) .ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/restic.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
+	$(wildcard configs/checks/*.sh adapters/builtin/src/local/supervisor/etc/*.sh) .ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/restic.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh scripts/squid.sh scripts/sshd.sh examples/run.sh examples/serve/run.sh examples/elastic/node.sh packaging/postinst packaging/prerm \
 	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/packages/host/*.sh) \
 	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh tests/packages/windows/run.sh \

@@ -1,7 +1,8 @@
 # shellcheck shell=sh disable=SC1090,SC1091,SC3044
 # Reads the start-up files of a login shell. /etc/profile replaces PATH, so the run's is put in front again.
 causeway_path=$PATH
-if [ -r /etc/profile ]; then . /etc/profile; fi
+# Unlike `test -r`, opening the file notices that Landlock denies it.
+if (: </etc/profile) 2>/dev/null; then . /etc/profile; fi
 [ "$PATH" = "$causeway_path" ] || PATH=$causeway_path:$PATH
 
 causeway_profile=/dev/null

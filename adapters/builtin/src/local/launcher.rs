@@ -88,6 +88,7 @@ impl Launcher {
         drop(command);
 
         let (reader, mut writer) = tokio::net::UnixStream::from_std(ours)?.into_split();
+        let fabric = &self.config.accelerators.devices.fabric;
         let settings = LaunchSettings {
             cgroup_parent: self.config.cgroup_parent.clone(),
             read_paths: self.config.read_paths.clone(),
@@ -102,6 +103,7 @@ impl Launcher {
             options: Confinement {
                 networks: self.config.networks.clone(),
                 hidden_paths: self.config.hidden_paths.clone(),
+                fabric_files: fabric.pools.values().chain([fabric]).flat_map(|it| it.files.clone()).collect(),
                 images: self.config.images.clone(),
                 sandbox: self.config.sandbox.clone(),
             },

@@ -66,7 +66,7 @@ async fn the_systems_programs_work(machine: Machine) {
 async fn private_files_of_etc_are_absent(machine: Machine) {
     mount(Some("tmpfs"), "/etc/default", Some("tmpfs"), MsFlags::empty(), Some("mode=755")).unwrap();
     let owner = std::os::unix::fs::MetadataExt::uid(&machine.home.metadata().unwrap());
-    for (name, mode) in [("public", 0o644), ("of-the-node", 0o600), ("granted", 0o604), ("causeway", 0o644)] {
+    for (name, mode) in [("locale", 0o644), ("of-the-node", 0o600), ("granted", 0o604), ("unlisted", 0o644)] {
         let path = Path::new("/etc/default").join(name);
         std::fs::write(&path, name).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
@@ -74,8 +74,8 @@ async fn private_files_of_etc_are_absent(machine: Machine) {
     }
     let readable = vec!["/etc/default/granted".into()];
     let adapter = machine.open(Network::Host, |config| config.read_paths = readable).await;
-    let script = "ls /etc/default; cat /etc/default/granted; ! test -e /etc/shadow && ! touch /etc/default/public";
-    assert_eq!(machine::stdout(&adapter, shell(script)).await, "granted\npublic\ngranted");
+    let script = "ls /etc/default; cat /etc/default/granted; ! test -e /etc/shadow && ! touch /etc/default/locale";
+    assert_eq!(machine::stdout(&adapter, shell(script)).await, "granted\nlocale\ngranted");
 }
 
 async fn limits_are_reported(machine: Machine) {

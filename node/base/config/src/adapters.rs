@@ -79,7 +79,7 @@ section! {
         pub log_bytes_max: u64 = 0,
         /// Maximum processes and threads per run, 1 to 1000000. From 4096 up, a run gets at least 512 per core.
         pub processes_max: u32 = 4_096,
-        /// Directories that runs may read in addition to system libraries and programs, such as a model directory.
+        /// Paths that runs may read in addition to system libraries and programs, such as a model directory or /etc/pip.conf.
         pub readable: Vec<PathBuf> = Vec::new(),
         /// Whether to detect NVIDIA, Ascend and AMD accelerators, offer them and assign them to runs. If false, runs
         /// get no device, whatever chips the pools declare. See docs/operate/accelerators.md.

@@ -11,7 +11,7 @@ section! {
     /// The mirrors from which this region's runs get packages. See docs/jobs/dependencies.md.
     #[derive(Eq)]
     pub struct EnvironmentsSection {
-        /// The URL of a mirror of PyPI, usually ending in /simple. If empty, the image's or machine's own setting applies.
+        /// The URL of a mirror of PyPI, usually ending in /simple. If empty, the image's setting applies, or a `readable` /etc/pip.conf.
         pub(crate) pypi_mirror: String = String::new(),
         /// The URL below which the channels of conda are, such as conda-forge. "off" uses no channels.
         pub(crate) conda_mirror: String = String::new(),

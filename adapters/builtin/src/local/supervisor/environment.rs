@@ -69,7 +69,10 @@ pub(super) fn variables(
         // The system is read-only, so pip installs in HOME. Distributions forbid even that (PEP 668).
         ("PIP_BREAK_SYSTEM_PACKAGES", "1"),
     ]
-    .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    .into_iter()
+    .chain(inside.variables.iter().copied())
+    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+    .collect::<Vec<_>>();
     let bytes = |(name, value): (String, String)| (name, value.into_bytes());
     let mut variables: Variables = defaults.into_iter().chain(of_image).map(bytes).collect();
     if let Some(image) = image.filter(|image| image.workdir.starts_with('/')) {

@@ -69,6 +69,8 @@ pub(crate) struct LaunchSettings {
 pub(crate) struct Confinement {
     pub networks: BTreeMap<String, Network>,
     pub hidden_paths: Vec<PathBuf>,
+    /// The `files` of every pool's fabric.
+    pub fabric_files: Vec<PathBuf>,
     pub images: ImageOptions,
     pub sandbox: SandboxOptions,
 }

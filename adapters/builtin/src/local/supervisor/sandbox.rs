@@ -91,6 +91,8 @@ pub(super) struct Inside {
     pub tmp: PathBuf,
     /// The paths that the operator made readable.
     pub readable: Vec<PathBuf>,
+    /// Defaults that programs need in this sandbox.
+    pub variables: Vec<(&'static str, &'static str)>,
     own_proc: bool,
     in_image: bool,
 }
@@ -110,7 +112,8 @@ impl Sandbox {
             root || landlock || namespaces == Ok(true)
         };
         let hidden_paths: Vec<_> = hidden.chain([runs_dir.to_owned()]).collect();
-        let etc = Etc::new(Path::new(ETC), runs_dir.join(folder::ETC), &hidden_paths, &settings.read_paths);
+        let granted = [&settings.read_paths[..], &settings.options.fabric_files[..]].concat();
+        let etc = Etc::new(Path::new(ETC), runs_dir.join(folder::ETC), &hidden_paths, &granted);
         // Without root, a run has the node's user id, which owns the images.
         let needs_mapping = root && namespaces.is_ok() && settings.options.images.engine != "off";
         let shared_images = needs_mapping.then(|| in_child(|| idmap::probe(runs_dir))).and_then(Result::err);
@@ -302,7 +305,9 @@ impl Sandbox {
         let work = shared::work_of(child.folder);
         let [tmp, var_tmp] = [folder::TMP, folder::VAR_TMP].map(|name| child.folder.path(name));
         if !self.has_namespaces() {
-            return Ok(Inside { work, tmp, readable: self.read_paths.clone(), own_proc: false, in_image: false });
+            let readable = self.read_paths.clone();
+            let variables = if self.landlock { self.etc.variables() } else { Vec::new() };
+            return Ok(Inside { work, tmp, readable, variables, own_proc: false, in_image: false });
         }
         let ids = child.record.uid.map_or(self.ids, |id| (Uid::from_raw(id), Gid::from_raw(id)));
         let mut own = Own {
@@ -351,6 +356,7 @@ impl Sandbox {
             work: view::WORK.into(),
             tmp: view::TMP.into(),
             readable: self.read_paths.clone(),
+            variables: Vec::new(),
             own_proc,
             in_image,
         })
