@@ -287,3 +287,25 @@ def test_a_service_is_started_from_a_file_and_taken_down(client, tmp_path):
     assert client.services.list_keys("web") == [] and client.services.usage("web") == []
     assert client.services.scale("web", 0).state == "idle"
     assert client.services.down("web").state == "stopping"
+
+
+def test_nothing_is_uploaded_to_a_region_outside_the_residency(client, tmp_path):
+    content = random.randbytes(100)
+    (tmp_path / "records").write_bytes(content)
+    fields = {"inputs": [{"path": "records", "from": str(tmp_path / "records")}], "placement": {"residency": ["FR"]}}
+    task = {"name": "abroad", "command": ["true"], **fields}
+    ceiling = client.estimate({"name": "anywhere", "command": ["true"]})
+
+    for start in [
+        lambda: client.submit(task),
+        lambda: client.submit(task, up_to=ceiling),
+        lambda: client.services.up({**task, "service": {"port": 8000}}),
+        lambda: client.workspaces.create("abroad", **fields),
+        lambda: client.put_dataset("abroad", tmp_path / "records", residency="FR"),
+    ]:
+        with pytest.raises(ApiError, match="must stay in FR") as refusal:
+            start()
+        assert refusal.value.reason == "residency_violated"
+
+    digests = ["sha256:" + hashlib.sha256(content).hexdigest()]
+    assert client._connection.call("POST", "/v1/artifacts:missing", json={"digests": digests})["missing"] == digests

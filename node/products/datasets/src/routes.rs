@@ -157,10 +157,17 @@ impl Datasets {
         }
         version.copies = new.copies.unwrap_or(version.copies);
 
-        let hint =
-            "The region that takes the upload must meet the restrictions: change them, or upload in another region.";
-        self.check_admits(&dataset.name, &version, self.me).map_err(|error| error.hint(hint))?;
+        self.check_home(owner.project, &dataset.name, &version)?;
         Ok(version)
+    }
+
+    /// Refuses a new version that this region, its home, may not store.
+    fn check_home(&self, project: &str, name: &str, version: &Version) -> Result<(), ApiError> {
+        self.tasks()?.check_origin_under(project, name, &[version.restrictions()])?;
+
+        // What remains is a classification for which no region is cleared.
+        let hint = "Change the restrictions, or upload in another region.";
+        self.check_admits(name, version, self.me).map_err(|error| error.hint(hint))
     }
 
     /// The version that consists of a task's outputs. The restrictions of `stated` add to the task's.
@@ -330,7 +337,7 @@ async fn put(
             if !version.restrictions().implies(&kept) {
                 let both = version.restrictions().and(&kept);
                 version.restrict_to(both.map_err(|conflict| wrong("residency", conflict.to_string()))?);
-                datasets.check_admits(&dataset.name, &version, datasets.me)?;
+                datasets.check_home(project, &dataset.name, &version)?;
             }
             if !version.restrictions().implies(&inherited) {
                 authorize_lifting(&state, &creator.caller, project, &inherited, &version.restrictions())?;

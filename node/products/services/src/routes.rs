@@ -89,6 +89,7 @@ async fn quote_service(
     let (task, spec) = body.parse_with(&state, parse_service)?;
     let Service(services) = services?;
 
+    services.tasks.check_origin(owner.project, &task).await?;
     let replicas = u64::from(spec.max_replicas);
     let (estimate, offer) = services.tasks.quote_runs(&owner, SpendKind::Service, &task, replicas).await?;
     let recurring = RecurringCharge::of(RecurringKind::Replicas, &estimate.costs).into_iter().collect();
@@ -281,6 +282,7 @@ async fn service(
     let (task, spec) = body.parse_with(&state, parse_service)?;
     let Service(services) = services?;
 
+    services.tasks.check_origin(owner.project, &task).await?;
     Ok(Json(services.estimate(&owner, &task, spec.max_replicas).await?))
 }
 

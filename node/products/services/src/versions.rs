@@ -7,7 +7,7 @@ use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
 use cpi::task::job::CapacityKind;
 use node_api::access::Owner;
-use node_api::problem::{ApiError, Code, FieldError};
+use node_api::problem::{ApiError, Code};
 use node_api::services::{ReplicaState, ServiceSpec, ServiceView};
 use node_api::time::{now_ms, timestamp};
 use node_secrets::Secrets;
@@ -97,11 +97,7 @@ impl Services {
     ) -> Result<Candidate, ApiError> {
         self.tasks.resolve_names(project, &mut task).await?;
         self.tasks.check_template(project, &mut task).await?;
-        if !self.tasks.is_inside_residency(&task) {
-            let message = "requests pass through this region, which lies outside the residency or classification; \
-                start the service at a region inside it";
-            return Err(ApiError::field(FieldError::new("placement.residency", message)));
-        }
+        self.tasks.check_template_origin(project, &task)?;
 
         let tags = look_up_tags(secrets, project, &task).await;
         let secrets = self.tasks.revision_of_secrets(project, &task)?;

@@ -100,6 +100,8 @@ async fn create(
         return Err(ApiError::new(Code::Conflict, detail).hint("Choose another name."));
     }
 
+    workspaces.tasks.check_origin(owner.project, &definition.task).await?;
+
     let terms = query.terms(quotes::creation(&owner, &new))?;
     let quoted = terms.as_ref().and_then(|terms| terms.offer.as_ref());
     let volume = place_volume(&state, &workspaces, &owner, &new, &definition.document, quoted).await?;
@@ -275,6 +277,8 @@ async fn change(
     if workspaces.check_update(key, &definition)? {
         let next = validated(state, &key.1, &definition.document, workspaces.row(key)?.without_chips)?;
         workspaces.extend(owner, key, Extension::To(definition.task.max_runtime.ms), next).await?;
+    } else if definition.document != workspaces.row(key)?.document {
+        workspaces.tasks.check_origin(owner.project, &definition.task).await?;
     }
 
     workspaces.update(key, definition).await?;

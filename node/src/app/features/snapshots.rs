@@ -8,6 +8,7 @@ use cpi::reason::Reason;
 use cpi::task::job::TaskDocument;
 use node_api::access::Owner;
 use node_api::datasets::DatasetView;
+use node_api::places::Restrictions;
 use node_api::problem::{ApiError, Code};
 use node_api::spending::{CostEstimate, SpendKind};
 use node_api::volume_snapshots::{SnapshotOrder, SnapshotPrice, VolumeSnapshotSettings};
@@ -69,6 +70,10 @@ impl SnapshotPorts for Ports {
 
     async fn is_open(&self, task: TaskId) -> Result<bool, ApiError> {
         Ok(self.tasks.is_volume_user_open(task).await?)
+    }
+
+    fn check_origin(&self, project: &str, restrictions: Restrictions) -> Result<(), ApiError> {
+        Ok(self.tasks.check_origin_under(project, "the snapshot", &[restrictions])?)
     }
 
     async fn price_task(&self, owner: &Owner<'_>, task: &TaskDocument) -> Result<Vec<CostEstimate>, ApiError> {

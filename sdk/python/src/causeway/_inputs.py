@@ -86,6 +86,7 @@ class Inputs:
         self._fresh = fresh
         self._unsent = unsent
         self._document: Json = {}
+        self._credentials: list[tuple[Selection, list[Path]]] = []
         self.index_bytes = b""
         self.code_folder = self._base
 
@@ -97,12 +98,15 @@ class Inputs:
         resolved = with_environment_inputs(expand_sources(document), self._locate, self._written, self._follows_links)
         workdir = resolved.pop("workdir", None)
         self._document = resolved
+        self._credentials = []
         try:
             root = self.code_folder = self._locate(workdir or ".").resolve()
             self._index.source = folder_digest(root)
             found: list[Json | Selection] = [Selection(".", root, is_named=False)] if workdir else []
             found += map(self._input, resolved["inputs"])
             inputs = [self._folder(one, _replaced(one, found)) if isinstance(one, Selection) else one for one in found]
+            self._warn_of_credentials()
+
             # A task without folders must still run in regions that support none.
             if any(isinstance(one, Selection) for one in found) and len(inputs) < INPUTS_MAX:
                 self.index_bytes = planned_index or self._index.to_bytes()
@@ -123,6 +127,7 @@ class Inputs:
                 listing = select(selection, root, set(), self._follows_links)
                 listing.ignored_by_git = []
                 _report(selection, listing)
+                _report_credentials(selection, listing.credentials, "add `!NAME` to .causewayignore in the folder")
                 entries = listing.entries
             if not (files := sum(stat.S_ISREG(entry.status.st_mode) for entry in entries)):
                 raise CausewayError(f"{source} has no files")
@@ -130,6 +135,9 @@ class Inputs:
         except OSError as error:
             raise CausewayError(f"cannot read the dataset: {error}") from error
         return {"digest": folder["digest"], "size_bytes": folder["size_bytes"], "files": files}
+
+    def has_uploads(self) -> bool:
+        return bool(self._parts)
 
     def upload(self, connection: Connection) -> None:
         digests = list(self._parts)
@@ -193,8 +201,16 @@ class Inputs:
             self._parts[digest] = path
             return {"digest": digest, "size_bytes": file.tell()}
 
+    def _warn_of_credentials(self) -> None:
+        """Names the credentials that were left out of a folder, unless another input has sent them."""
+        for selection, paths in self._credentials:
+            places = {path: PurePosixPath(selection.place, *path.relative_to(selection.root).parts) for path in paths}
+            unsent = [path for path, place in places.items() if str(place) not in self._index.items]
+            _report_credentials(selection, unsent, "name it in `inputs`, or add `!NAME` to .causewayignore")
+
     def _folder(self, selection: Selection, replaced: set[Path]) -> Json:
-        listing = select(selection, self._base, replaced, self._follows_links)
+        listing = select(selection, self._base, replaced, self._follows_links, _arguments(selection, self._document))
+        self._credentials.append((selection, listing.credentials))
         if selection.pattern and not listing.entries and not any(path.is_file() for path in replaced):
             raise CausewayError(f"no file matches the input {selection.pattern!r} in {selection.root}")
         _report(selection, listing)
@@ -282,11 +298,32 @@ def _replaced(folder: Selection, inputs: list[Json | Selection]) -> set[Path]:
     return replaced
 
 
+def _arguments(folder: Selection, document: Json) -> list[Path]:
+    """The paths below `folder` that are arguments of the command, or values in those like `--key=a.pem`.
+
+    A script is not searched: it may mention a file in order to avoid it.
+    """
+    commands = [one.get("command") for one in [document, *(document.get("variants") or [])]] + [document.get("args")]
+    words = [str(word) for command in commands if isinstance(command, list | tuple) for word in command]
+    paths = {PurePosixPath(word.split("=", 1)[-1]) for word in words} - {PurePosixPath(folder.place)}
+    return [folder.root / path.relative_to(folder.place) for path in paths if path.is_relative_to(folder.place)]
+
+
+def _label(selection: Selection) -> str:
+    return f"input {selection.place!r}" if selection.is_named else "workdir"
+
+
+def _report_credentials(selection: Selection, paths: list[Path], remedy: str) -> None:
+    if names := ", ".join(repr(str(path.relative_to(selection.root))) for path in paths):
+        message = "%s: credentials are not sent: %s; to send one, %s"
+        logging.getLogger("causeway").warning(message, _label(selection), names, remedy)
+
+
 def _report(selection: Selection, listing: Listing) -> None:
     def is_notable(path: Path) -> bool:
         return path.name not in USUALLY_IGNORED and not path.name.endswith(USUALLY_IGNORED_ENDS)
 
-    label = f"input {selection.place!r}" if selection.is_named else "workdir"
+    label = _label(selection)
     # Anything may be data in a dataset.
     ignored = listing.ignored if selection.dvc else list(filter(is_notable, listing.ignored))
     absent = selection.dvc.missing(selection.root) if selection.dvc else []

@@ -58,6 +58,18 @@ def request_quote(
     return quote
 
 
+def check_residency(connection: Connection, task: Json) -> None:
+    """Raises `ApiError` unless the node may store a task's inputs. Call it before an upload that follows no quote."""
+    try:
+        connection.call("POST", "/v1/tasks:estimate", json=task)
+    except ApiError as error:
+        fields = {wrong["field"] for wrong in error.problem.get("field_errors", [])}
+        is_excluded = error.reason == "residency_violated" or fields & {"placement.residency", "placement.classification"}
+        # The request itself reports any other refusal.
+        if is_excluded or error.status >= 500 or error.status in (408, 429):
+            raise
+
+
 def quote_parameter(quote: StartQuote | None) -> Json:
     return {} if quote is None else {"quote": quote.raw["id"]}
 

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from ._http import Connection
 from ._inputs import Inputs
-from ._quotes import Confirm, start_quoted
+from ._quotes import Confirm, check_residency, start_quoted
 from ._spending import Estimate, estimate
 from .errors import ServiceFailed, WaitTimeout
 from .models import Json, Service, ServiceKey, ServiceUsage
@@ -64,10 +64,11 @@ class Services:
         parsed = self._connection.call("POST", "/v1/services:parse", json={"text": text})
         with tempfile.TemporaryDirectory() as scratch:
             inputs = Inputs(base, Path(scratch), follow_links, connection=self._connection)
-            resolved = inputs.resolve(parsed["document"]) | {"service": parsed["service"]}
-            if upload:
+            task = inputs.resolve(parsed["document"])
+            if upload and inputs.has_uploads():
+                check_residency(self._connection, task)
                 inputs.upload(self._connection)
-        return resolved
+        return task | {"service": parsed["service"]}
 
     def get(self, name: str) -> Service:
         """Returns a service's current status."""

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from ._http import Connection
 from ._inputs import Inputs
-from ._quotes import Confirm, start_quoted
+from ._quotes import Confirm, check_residency, start_quoted
 from ._spending import Estimate, estimate
 from .errors import ApiError, CausewayError, WaitTimeout
 from .models import Json, Workspace
@@ -152,7 +152,9 @@ class Workspaces:
         with tempfile.TemporaryDirectory() as scratch:
             inputs = Inputs(Path(), Path(scratch), follow_links, connection=self._connection)
             resolved = inputs.resolve(parsed["document"])
-            inputs.upload(self._connection)
+            if inputs.has_uploads():
+                check_residency(self._connection, resolved)
+                inputs.upload(self._connection)
         return _given({**document, **{field: resolved.get(field) for field in LOCAL}})
 
     def _running(self, workspace: Workspace, timeout: float | None) -> Workspace:

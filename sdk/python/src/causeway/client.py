@@ -31,7 +31,7 @@ from ._merge import Merge
 from ._outputs import save
 from ._places import PlaceCalls
 from ._portable import Names
-from ._quotes import Confirm, is_outdated, quote_parameter, request_quote, start_quoted
+from ._quotes import Confirm, check_residency, is_outdated, quote_parameter, request_quote, start_quoted
 from ._rules import git_commit
 from ._services import Services
 from ._spending import Approvals, Estimate, Quote, estimate, up_to_parameter
@@ -189,6 +189,8 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             # An offer that nobody looks at is not held, so that it blocks no other user during the upload.
             query = params | {"hold": confirm is not None}
             quoted = None if has_terms else request_quote(call, "/v1/tasks:quote", resolved, confirm, query)
+            if quoted is None and inputs.has_uploads():
+                check_residency(self._connection, resolved)
             inputs.upload(self._connection)
 
         headers = {"Idempotency-Key": idempotency_key or uuid.uuid4().hex}

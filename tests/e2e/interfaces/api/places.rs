@@ -47,13 +47,12 @@ async fn residency_is_enforced_and_can_be_proved_afterwards() {
 
     let abroad = answer(&ring, 0, 0, &["task", "plan", &document(json!({ "residency": ["DE"] }))]);
     assert_eq!(abroad["reason"]["code"], "residency_violated");
-    let both = document(json!({ "residency": ["CN-LN", "CN-ZJ"], "classification": "secret" }));
-    assert_eq!(regions(&answer(&ring, 0, 1, &["task", "plan", &both])["offers"]), ["r2"]);
+    let both = document(json!({ "residency": ["CN-BJ", "CN-LN", "CN-ZJ"], "classification": "secret" }));
+    assert_eq!(regions(&answer(&ring, 0, 1, &["task", "plan", &both])["offers"]), ["r0", "r2"]);
     let unplaceable = document(json!({ "residency": ["CN-LN"], "classification": "secret" }));
     for (at, why) in [(0, "no active member"), (1, "unknown here")] {
         let (_, err) = run_cli(&ring, at, 2, &["task", "run", &unplaceable]);
         assert!(err.contains(why), "{err}");
-        assert_eq!(err.contains("lies outside the task's residency (CN-LN)"), at == 0, "{err}");
     }
 
     // Each case excludes a different region, so no hash order yields these custodians by chance.

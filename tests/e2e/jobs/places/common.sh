@@ -13,3 +13,8 @@ member() {
   causeway token create --user "$1" -o json | field token > "$1.key"
   chmod 600 "$1.key"
 }
+
+# api ROUTE URL FOLDER [OPTION...]: calls the node with that URL and data folder. A refusal has the exit code 22.
+api() {
+  curl -sS --noproxy '*' --fail-with-body -H "Authorization: Bearer $(cat "$3/api.key")" "${@:4}" "$2/v1/$1"
+}

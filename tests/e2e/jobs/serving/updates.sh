@@ -6,7 +6,7 @@ prints 'from one' ask
 prints 'engine one' causeway service logs smol
 fails 2 'causeway service up' causeway task run smol.yaml
 fails 5 'no earlier version' causeway service rollback smol
-fails 1 'lies outside the residency' up one 'replicas: 1' 'placement: { residency: [FR] }'
+fails 1 'must stay in FR, so it cannot be in r0' up one 'replicas: 1' 'placement: { residency: [FR] }'
 # Settings alone make no new version.
 up one 'replicas: 1, concurrency: 8'
 holds "s['version'] == 1 and s['spec']['concurrency'] == 8"

@@ -5,7 +5,9 @@ use crate::Reply;
 use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::Output;
+use crate::task::submit::reconnecting;
 use cpi::reason::ReasonCode;
+use cpi::task::TaskDocument;
 use node_api::quotes::QuoteView;
 use node_api::spending::{EstimateView, SpendKind};
 use serde::Serialize;
@@ -38,12 +40,31 @@ pub(crate) fn preview_quote(output: &Output, quote: &QuoteView, request: &impl S
 }
 
 /// `None` if the node refuses the request that was quoted, which then reports the cause itself. Any other failure is an
-/// error, because the request might succeed at a price that nobody has seen.
+/// error, because the request might succeed at a price that nobody has seen. So is a refusal of the residency, because an
+/// upload may precede the request.
 pub(crate) fn unless_refused<T>(quote: Result<T, CliError>) -> Result<Option<T>, CliError> {
     match quote {
+        Err(error) if is_out_of_residency(&error) => Err(error),
         Err(CliError::Problem(problem)) if problem.status < 500 && !matches!(problem.status, 408 | 429) => Ok(None),
         quote => quote.map(Some),
     }
+}
+
+/// Whether the node may not store the data of a request.
+fn is_out_of_residency(error: &CliError) -> bool {
+    let CliError::Problem(problem) = error else { return false };
+    let mut fields = problem.field_errors.iter().map(|error| error.field.as_str());
+
+    problem.reason.as_deref() == Some(ReasonCode::ResidencyViolated.code())
+        || fields.any(|field| matches!(field, "placement.residency" | "placement.classification"))
+}
+
+/// Fails unless the node may store the inputs of `task`. Call it before an upload that follows no quote.
+pub(crate) async fn check_residency(client: &Client, task: &TaskDocument) -> Result<(), CliError> {
+    if task.inputs.is_empty() && task.job.folders.is_empty() {
+        return Ok(());
+    }
+    unless_refused(reconnecting(|| super::fetch(client, "tasks", task)).await).map(drop)
 }
 
 /// Shows the quote at `quote_route`, and returns `route` held to it.
@@ -111,7 +132,11 @@ mod tests {
         }
 
         let unreachable = CliError::Connect { addr: String::new(), cause: String::new() };
-        for failure in [problem(429), problem(500), problem(503), unreachable] {
+        let mut excluded = problem(422);
+        if let CliError::Problem(problem) = &mut excluded {
+            problem.reason = Some(ReasonCode::ResidencyViolated.code().to_owned());
+        }
+        for failure in [problem(429), problem(500), problem(503), unreachable, excluded] {
             assert!(unless_refused::<()>(Err(failure)).is_err());
         }
     }

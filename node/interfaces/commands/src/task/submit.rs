@@ -11,7 +11,7 @@ use crate::exit::{CliError, Exit};
 use crate::output::{Format, Output};
 use crate::{Context, Reply, spending};
 use clap::Args;
-use cpi::task::{TaskDocument, TaskSpec};
+use cpi::task::TaskDocument;
 use cpi::units::DurationText;
 use node_api::members::MemberView;
 use node_api::problem::Code;
@@ -133,9 +133,6 @@ pub(super) async fn submit(
     let client = context.client()?;
     let origin = own_member(&client).await?;
     inputs.use_list_names(&client, &mut spec).await;
-    if let Some(warning) = origin.as_ref().and_then(|origin| residency_warning(&spec, origin)) {
-        output.say(warning);
-    }
     arguments.resume.warn_if_unsaved(output, &spec);
     let resumed = arguments.resume.query(context).await?;
     if arguments.dry_run {
@@ -157,6 +154,9 @@ pub(super) async fn submit(
         true => None,
         false => quote_task(&client, output, &spec, &resumed, false).await.ok(),
     };
+    if quote.is_none() {
+        spending::check_residency(&client, &spec).await?;
+    }
     let up_to = match &quote {
         Some(quote) => {
             spending::announce_quote(output, quote, &spec);
@@ -361,17 +361,6 @@ async fn own_member(client: &Client) -> Result<Option<MemberView>, CliError> {
         reconnecting(|| client.list_as::<MemberView>("/v1/members", vec![("limit", Some("1000".to_owned()))], true))
             .await?;
     Ok(page.items.iter().find(|member| member.connection == "self").cloned())
-}
-
-/// Residency rules do not apply to the origin, so warn before uploading anything to an origin outside the allowed
-/// areas.
-fn residency_warning(spec: &TaskSpec, origin: &MemberView) -> Option<String> {
-    let MemberView { id, region, country, city, .. } = origin;
-    let residency = &spec.placement.residency;
-    (!cpi::residency::admits(residency, id.parse().ok()?, country, city)).then(|| {
-        let areas = residency.join(", ");
-        format!("warning: {region} lies outside the task's residency ({areas}), but as the origin it stores the task's inputs and results")
-    })
 }
 
 /// Generates an idempotency key that only this origin accepts. It contains the member id, which is never reused.

@@ -62,6 +62,7 @@ impl<'a> Draft<'a> {
         let mut inputs = read_inputs(&mut task, self.file, work.links, SavedState::Send, &context.output)?;
         if let Some(client) = upload_to {
             inputs.use_list_names(client, &mut task).await;
+            crate::spending::check_residency(client, &task).await?;
             inputs.upload(client, &context.output).await?;
         }
         let after = json!(task);

@@ -91,6 +91,9 @@ pub trait SnapshotPorts: Send + Sync {
     /// Whether a task that is stored, or is just being submitted, has yet to end.
     async fn is_open(&self, task: TaskId) -> Result<bool, ApiError>;
 
+    /// Checks that this region may store a project's snapshots with these restrictions.
+    fn check_origin(&self, project: &str, restrictions: Restrictions) -> Result<(), ApiError>;
+
     /// The most that a task costs.
     async fn price_task(&self, owner: &Owner<'_>, task: &TaskDocument) -> Result<Vec<CostEstimate>, ApiError>;
 
@@ -382,6 +385,23 @@ impl Snapshots {
         })
     }
 
+    /// The settings after `change`. Restrictions that it states must admit this region, through which snapshots are read.
+    fn checked_change(
+        &self,
+        key: &Key,
+        old: VolumeSnapshotSettings,
+        change: VolumeSnapshotSettings,
+    ) -> Result<VolumeSnapshotSettings, ApiError> {
+        let classifications = change.classification.iter().filter(|name| !name.is_empty()).cloned().collect();
+        let stated = Restrictions::new(change.residency.clone().unwrap_or_default(), classifications);
+        let settings = changed(&key.1, old, change)?;
+
+        if !stated.is_empty() {
+            self.ports.check_origin(&key.0, stated)?;
+        }
+        Ok(settings)
+    }
+
     /// Applies the fields that `change` has.
     pub(crate) async fn configure(
         &self,
@@ -393,7 +413,7 @@ impl Snapshots {
         let mut row = self.row(key)?;
 
         let is_quoted = change.automatic || (change.is_priced() && row.automatic.quote.is_some());
-        row.settings = changed(&key.1, row.settings, change)?;
+        row.settings = self.checked_change(key, row.settings, change)?;
         row.user = user.to_owned();
         row.retry_ms = 0;
 

@@ -2,7 +2,7 @@
 //! It grows with the volume.
 
 use super::automatic::Saved;
-use super::{Key, Row, Snapshots, changed, documents, effective, rotation};
+use super::{Key, Row, Snapshots, documents, effective, rotation};
 use crate::owned::Owned;
 use crate::spending;
 use cpi::task::job::VolumeSite;
@@ -72,7 +72,7 @@ impl Snapshots {
     /// What the volume's snapshots would cost after `change`, which is not applied.
     pub(crate) async fn price(&self, key: &Key, change: VolumeSnapshotSettings) -> Result<SnapshotPrice, ApiError> {
         let mut row = self.row(key)?;
-        row.settings = changed(&key.1, row.settings, change)?;
+        row.settings = self.checked_change(key, row.settings, change)?;
 
         let owned = self.owned(key)?;
         Ok(self.price_of(key, &row, &owned, owned.status.size_bytes).await)

@@ -85,6 +85,10 @@ impl SnapshotPorts for Tasks {
         Ok(self.0.lock().unwrap().users.contains(&task))
     }
 
+    fn check_origin(&self, _: &str, _: node_api::places::Restrictions) -> Result<(), ApiError> {
+        Ok(())
+    }
+
     async fn price_task(&self, _: &Owner<'_>, _: &TaskDocument) -> Result<Vec<CostEstimate>, ApiError> {
         Ok(Vec::new())
     }

@@ -123,10 +123,12 @@ pub(crate) async fn quote_workspace(
     let owner = creator.owner(&state, Permission::Submit)?;
     check(&new)?;
     let document = document_of(&new);
-    validated(&state, &new.name, &document, false)?;
+    let task = validated(&state, &new.name, &document, false)?;
 
     let Service(workspaces) = workspaces?;
     let Service(snapshots) = snapshots?;
+    workspaces.tasks.check_origin(owner.project, &task).await?;
+
     let home = place_volume(&state, &workspaces, &owner, &new, &document, None).await;
     Ok(Json(workspaces.quote_creation(&state, &snapshots, &owner, &new, home.as_ref()).await?))
 }

@@ -73,6 +73,9 @@ pub enum TaskError {
     /// The request was refused with a reason code.
     #[error("{0}")]
     Refused(Reason),
+    /// The restrictions of new work exclude this region. The text names those that they allow.
+    #[error("{0}")]
+    OriginExcluded(String),
     /// The state filter names no task state.
     #[error(
         "{state:?} is not a task state: expected pending, placing, staging, running, finishing, succeeded, failed, cancelled, open or ended"

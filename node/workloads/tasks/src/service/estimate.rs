@@ -60,19 +60,23 @@ impl TaskService {
         &self.parts.negotiation
     }
 
+    /// `spec` with its volumes and datasets, which narrow the choice of pools. What is wrong with them, the submission reports.
+    pub(super) async fn resolved_for_estimate(&self, project: &str, spec: &TaskDocument) -> TaskDocument {
+        let mut spec = spec.clone();
+        if spec.job.lasting_volumes.iter().any(|volume| volume.site.is_none()) {
+            let _ = self.resolve_names(project, &mut spec).await;
+        }
+        let _ = self.pin_datasets(project, &mut spec).await;
+        spec
+    }
+
     /// Admits a document whose names may be unresolved, and whose files need not be uploaded.
     pub(super) async fn admit_for_estimate(
         &self,
         project: &str,
         spec: &TaskDocument,
     ) -> Result<AdmittedTask, TaskError> {
-        // Volumes and datasets narrow the choice of pools. What is wrong with them, the submission reports.
-        let mut spec = spec.clone();
-        if spec.job.lasting_volumes.iter().any(|volume| volume.site.is_none()) {
-            let _ = self.resolve_names(project, &mut spec).await;
-        }
-        let _ = self.pin_datasets(project, &mut spec).await;
-
+        let spec = self.resolved_for_estimate(project, spec).await;
         let hidden = file_digests(&spec);
         self.admit(Candidate::of_project(project, &spec, Purpose::Estimate { hidden: &hidden })).await
     }
@@ -111,6 +115,7 @@ impl TaskService {
         owner: &Owner<'_>,
         spec: &TaskDocument,
     ) -> Result<EstimateView, TaskError> {
+        self.check_origin(owner.project, spec).await?;
         let mut estimate = self.estimate_alone(owner, spec).await?;
 
         let Some(build) = self.planned_build(owner.project, spec).await else { return Ok(estimate) };

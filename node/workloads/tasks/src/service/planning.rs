@@ -11,7 +11,7 @@ use consensus_core::negotiation::{
     ListPrice, NegotiationConfig, PlanRequest, PlanResult, Scores, StartOption, TaskPrice, declared_result_bytes,
 };
 use cpi::ids::{ContentDigest, PlanId, TaskId};
-use cpi::reason::ReasonCode;
+use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
 use cpi::task::job::CapacityKind;
 use node_api::access::Owner;
@@ -23,14 +23,25 @@ use std::collections::BTreeMap;
 impl TaskService {
     /// Makes a plan that only its project can submit, and holds its best offer. `hidden` are the inputs that the caller may not
     /// read; the plan reveals neither their sizes nor which regions have them. If the project's quota has no room for
-    /// the task, the plan is not feasible and holds nothing. Every plan ends the earlier holds of its user.
+    /// the task, or this region may not store it, the plan is not feasible and holds nothing. Every plan ends the earlier
+    /// holds of its user.
     pub(crate) async fn plan_in(
         &self,
         owner: Owner<'_>,
         spec: TaskDocument,
         hidden: &[ContentDigest],
     ) -> Result<PlanView, TaskError> {
-        self.make_plan(owner, spec, hidden, true).await
+        let refusal = match self.check_origin(owner.project, &spec).await {
+            Err(TaskError::OriginExcluded(why)) => Some(Reason::new(ReasonCode::ResidencyViolated, why)),
+            checked => checked.map(|()| None)?,
+        };
+
+        let mut plan = self.make_plan(owner, spec, hidden, refusal.is_none()).await?;
+        if let Some(refusal) = &refusal {
+            plan.feasible = false;
+            plan.reason = Some(refusal.into());
+        }
+        Ok(plan)
     }
 
     /// A plan that will not be submitted. It holds nothing, so the task that follows it need not wait for its capacity.

@@ -54,6 +54,9 @@ impl From<TaskError> for ApiError {
                 Self::new(Code::Unavailable, reason.detail).hint("Use another region, and notify this one's operator.")
             }
             TaskError::Refused(reason) => reason.into(),
+            TaskError::OriginExcluded(_) => Self::new(Code::Refused, detail)
+                .reason(ReasonCode::ResidencyViolated)
+                .hint("Use an account in a region that meets the restrictions, or change them."),
             TaskError::PageToken => Self::new(Code::InvalidPageToken, detail),
             TaskError::Gone => Self::new(Code::Gone, detail),
             TaskError::Driver(error) => error.into(),

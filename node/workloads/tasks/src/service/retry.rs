@@ -58,6 +58,7 @@ impl TaskService {
         let Retry { id, task, spec, new_task } = self.prepare_retry(named, &request).await?;
 
         let Some(Successor { last, job }) = new_task else {
+            self.check_origin(&task.project, &spec).await?;
             self.parts.negotiation.release_holds(&user, None).await;
 
             let owner = Owner { user: &user, project: &task.project };
@@ -124,6 +125,7 @@ impl TaskService {
             return Err(ApiError::new(Code::Conflict, why));
         }
 
+        self.check_origin(owner.project, &spec).await?;
         let (estimate, offer) = self.quote_runs(&owner, kind, &spec, count).await?;
         Ok(QuoteView::new(action, estimate, offer, Vec::new()))
     }

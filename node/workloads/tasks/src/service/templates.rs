@@ -65,10 +65,9 @@ impl TaskService {
         Ok((!plan.feasible).then(|| plan.reason.map_or_else(|| "no region has room".to_owned(), cause)))
     }
 
-    /// Whether this region lies inside the residency and the classification of a checked template.
-    pub fn is_inside_residency(&self, spec: &TaskDocument) -> bool {
-        let residency = self.template_restrictions(spec).ok().and_then(|all| self.residency_under(spec, &all).ok());
-        residency.is_some_and(|residency| self.is_admitted(&residency, self.parts.mesh.me()))
+    /// Like [`Self::check_origin`] for a checked template, whose uploaded inputs count too.
+    pub fn check_template_origin(&self, project: &str, spec: &TaskDocument) -> Result<(), TaskError> {
+        self.check_origin_under(project, "the task", &[self.template_restrictions(spec)?])
     }
 
     /// The names of this region and of the active ones that it is connected to.

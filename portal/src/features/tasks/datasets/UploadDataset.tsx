@@ -14,7 +14,8 @@ import { required } from '@/ui/forms';
 import { Meter } from '@/ui/Page';
 import { useMembers } from '../choices';
 import type { InProject } from '../ProjectList';
-import { packDataset } from '../submit/folder';
+import { packDataset, type LeftOut } from '../submit/folder';
+import { Withheld } from '../submit/Withheld';
 import { CopyQuote, OneCopy } from './Copies';
 
 /** More than the headers of a file and of its folders take in the archive. */
@@ -49,9 +50,8 @@ interface Values {
   single?: boolean;
 }
 
-interface Stored {
+interface Stored extends LeftOut {
   reference: string;
-  ignored: string[];
   oneCopy?: Schema['OneCopyView'] | null;
 }
 
@@ -127,7 +127,7 @@ function Fields(props: InProject & { share?: number; onClose: { current?: () => 
   );
 }
 
-function outcome({ reference, ignored, oneCopy }: Stored): ReactNode {
+function outcome({ reference, ignored, credentials, oneCopy }: Stored): ReactNode {
   return (
     <div className="stack dialog">
       <div>{t.done(reference)}</div>
@@ -137,6 +137,7 @@ function outcome({ reference, ignored, oneCopy }: Stored): ReactNode {
           {t.ignored} {ignored.join(', ')}
         </small>
       )}
+      <Withheld credentials={credentials} />
     </div>
   );
 }
@@ -149,16 +150,25 @@ export function UploadDataset({ project }: InProject): ReactNode {
     const stop = new AbortController();
     abort.current = () => stop.abort();
 
-    const { archive, count, ignored } = await packDataset(files);
+    // The region must be allowed to store the files before it gets them.
+    const headers = { 'X-Project': project };
+    const path = { dataset: name.trim() };
+    await http.PUT('/v1/datasets/{dataset}', {
+      headers,
+      params: { path, query: { dry_run: true } },
+      body: settingsOf(settings),
+    });
+
+    const { archive, count, ignored, credentials } = await packDataset(files);
     const sending = uploadArtifact(archive, project, stop.signal, (sent) => setShare(sent / archive.size));
     const { digest, size_bytes } = await sending.finally(() => setShare(undefined));
 
     const { data } = await http.PUT('/v1/datasets/{dataset}', {
-      headers: { 'X-Project': project },
-      params: { path: { dataset: name.trim() } },
+      headers,
+      params: { path },
       body: { digest, size_bytes, files: count, ...settingsOf(settings) },
     });
-    return { reference: data?.reference ?? name, ignored, oneCopy: data?.one_copy };
+    return { reference: data?.reference ?? name, ignored, credentials, oneCopy: data?.one_copy };
   };
 
   return (

@@ -1,10 +1,11 @@
 /** Uploads input files and folders, and enters them in the document. */
 
 import { useEffect, useRef, useState } from 'react';
+import { http } from '@/api/client';
 import { uploadArtifact, type Stored } from '@/api/upload';
 import { findDependencies, layoutFile, type Dependencies } from './dependencies';
 import type { Draft } from './draft';
-import { byPath, packFolder } from './folder';
+import { byPath, packFolder, type LeftOut } from './folder';
 
 const REMOTE = /^(task:|data:|\w+:\/\/)/;
 
@@ -103,16 +104,26 @@ export interface Uploads {
   addEnvironment: (files: File[]) => void;
   /** The code folder that was uploaded last. */
   code?: UploadedCode;
-  /** What ignore rules left out of the last folder of each part. */
-  ignored: Record<Part, string[]>;
+  /** What was left out of the last folder of each part. */
+  leftOut: Partial<Record<Part, LeftOut>>;
   dismiss: (upload: Upload) => void;
   /** A project can use only the files that were uploaded to it, so they are sent again. */
   moveTo: (project: string) => void;
 }
 
+/** Throws if the restrictions that the draft has so far exclude this region. The rest of it may be incomplete. */
+async function checkResidency(draft: Draft, project: string): Promise<void> {
+  const residency = draft.strings(['placement', 'residency']);
+  const classification = draft.string(['placement', 'classification']) || undefined;
+  await http.POST('/v1/tasks:estimate', {
+    headers: { 'X-Project': project },
+    body: { name: 'upload', command: ['true'], placement: { residency, classification } },
+  });
+}
+
 export function useUploads(project: string, draft: Draft, setDraft: (draft: Draft) => void): Uploads {
   const [open, setOpen] = useState<Upload[]>([]);
-  const [ignored, setIgnored] = useState<Uploads['ignored']>({ code: [], data: [] });
+  const [leftOut, setLeftOut] = useState<Uploads['leftOut']>({});
   const [code, setCode] = useState<UploadedCode>();
   const stored = useRef(new Map<string, File>());
   const running = useRef(new Set<AbortController>());
@@ -141,6 +152,7 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
     setOpen((all) => [...all, { part, file: chosen, sent: 0, stop }]);
     try {
       const file = steps.pack ? new File([await steps.pack()], chosen.name) : chosen;
+      await checkResidency(draft, to);
       stop.signal.throwIfAborted();
       update({ file });
       const began = performance.now();
@@ -172,7 +184,7 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
 
     const pack = async (): Promise<Blob> => {
       const packed = await packFolder(files, false);
-      setIgnored((before) => ({ ...before, code: packed.ignored }));
+      setLeftOut((before) => ({ ...before, code: packed }));
       paths = packed.paths;
       found = isKept ? undefined : await findDependencies(all, named);
       return packed.archive;
@@ -198,7 +210,7 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
 
     const pack = async (): Promise<Blob> => {
       const packed = await packFolder(files, true);
-      setIgnored((before) => ({ ...before, data: packed.ignored }));
+      setLeftOut((before) => ({ ...before, data: packed }));
       return packed.archive;
     };
     void start(new File([], name), 'data', { pack, enter: (before, result) => enterFolder(before, name, result) });
@@ -210,7 +222,7 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
   return {
     open,
     code,
-    ignored,
+    leftOut,
     addCode,
     addData,
     dismiss,

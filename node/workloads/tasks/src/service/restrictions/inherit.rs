@@ -81,7 +81,7 @@ impl TaskService {
     }
 
     /// Adds the restrictions of the tasks whose outputs or checkpoints `spec` names. An unknown name is reported elsewhere.
-    async fn and_sources(
+    pub(super) async fn and_sources(
         &self,
         mut all: Restrictions,
         project: &str,

@@ -1,9 +1,10 @@
 //! Applies [`crate::places`] to tasks: `inherit` finds what binds a task, `confine` turns that and the project's policy
-//! into its providers and custodians, `policy` shows the effects of a policy, `tightening` applies it to open tasks, and
-//! `reads` reports reads to origins.
+//! into its providers and custodians, `origin` checks this region itself, `policy` shows the effects of a policy,
+//! `tightening` applies it to open tasks, and `reads` reports reads to origins.
 
 mod confine;
 mod inherit;
+mod origin;
 mod policy;
 mod reads;
 mod tightening;

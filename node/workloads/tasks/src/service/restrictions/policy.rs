@@ -26,6 +26,7 @@ impl TaskService {
     ) -> Result<(), ApiError> {
         if let Some(rules) = rules {
             self.check_policy(rules)?;
+            self.check_own_area(project, rules)?;
             if is_cascade {
                 self.check_no_work_is_lost(project, &Policy::new(&self.parts.members, project, Some(rules.clone())))?;
             }
@@ -60,6 +61,22 @@ impl TaskService {
         let name = ContentDigest::of(name.as_bytes());
         let input = [&b"causeway/pseudonym/1\0"[..], self.parts.signing_key.as_bytes(), &name.0].concat();
         ContentDigest::of(&input).hex()[..32].to_owned()
+    }
+
+    /// Refuses new areas that leave out this region, which stores all that the project has.
+    fn check_own_area(&self, project: &str, rules: &ProjectPolicy) -> Result<(), ApiError> {
+        let me = self.parts.mesh.me();
+        let before = POLICIES.get(self.store_of_records(), project).map_err(failed)?;
+        if self.is_admitted(&rules.areas, me) || before.is_some_and(|before| before.areas == rules.areas) {
+            return Ok(());
+        }
+
+        let region = self.parts.members.region(me);
+        let mut message = format!("they leave out {region}, which stores the project's data; add its area");
+        if let Some(regions) = self.names_of(|member| self.is_admitted(&rules.areas, member)) {
+            message = format!("{message}, or create the project in {regions}");
+        }
+        Err(invalid("areas", message))
     }
 
     fn check_policy(&self, rules: &ProjectPolicy) -> Result<(), ApiError> {

@@ -165,6 +165,10 @@ impl TaskService {
         let as_submitted = if may_wait { document_of(&new.spec)? } else { Bytes::new() };
 
         self.pin_datasets(owner.project, &mut new.spec).await?;
+        if new.kind == TaskKind::Batch {
+            self.check_origin_of_resolved(owner.project, &new.spec).await?;
+        }
+
         let _waiter = if has_environment { Some(self.build_waiters_lock.read().await) } else { None };
         let key = new.idempotency_key.as_deref();
         let new_build = self.provide_environment(&principal, key, &mut new.spec, is_planned).await?;
@@ -198,6 +202,11 @@ impl TaskService {
         let owner = Owner::parse(&new.principal);
         let mut admitted =
             self.admit(Candidate { owner, kind: new.kind.clone(), job: new.job, spec: &new.spec, purpose }).await?;
+
+        // Only admission finds the restrictions of the uploaded bytes.
+        if new.kind == TaskKind::Batch && !admitted.inherited.is_empty() {
+            self.check_origin_under(owner.project, "the task", std::slice::from_ref(&admitted.inherited))?;
+        }
 
         let Some(quote) = &mut admitted.record.quote else { return Ok((admitted, Reservation::default())) };
         let (spend_kind, count) = count_of(&new.spec);
