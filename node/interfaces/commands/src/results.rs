@@ -84,8 +84,8 @@ pub struct DeleteArgs {
     /// Instead, give up the results that wait for space, so that the task ends with the others.
     #[arg(long, conflicts_with = "inputs")]
     waiting: bool,
-    /// Also erase the metrics, and remove the chunks from the storage engines of all regions at once. Otherwise an engine
-    /// keeps them for some days, for backups. The quota is freed at once either way.
+    /// Also erase the metrics and other regions' records of the task, and remove the chunks from the storage engines of all
+    /// regions at once. Otherwise an engine keeps them for some days, for backups. The quota is freed at once either way.
     #[arg(long, conflicts_with = "waiting")]
     purge: bool,
     /// Show what would be freed; nothing is deleted.

@@ -19,6 +19,20 @@ async fn a_cascade_removes_ended_tasks_and_caches_from_excluded_regions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_origin_outside_the_residency_refuses_work_before_its_upload() {
+    let each = vec!["[negotiation]\nclassifications = { secret = [\"r1\"] }".to_owned()];
+    let ring = Ring::start(RingOptions { each, ..patient_ring(2) }).await.unwrap();
+    scenario_in("places", &ring, "origin", &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_removes_the_custodians_records() {
+    let ring = Ring::start(patient_ring(3)).await.unwrap();
+    let [first, second] = [1, 2].map(|at| ring.client(at).unwrap());
+    scenario_in("places", &ring, "purge", &[("URL1", first.base()), ("URL2", second.base())]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn list_names_keep_digests_downloads_and_restrictions() {
     let ring = Ring::start(patient_ring(2)).await.unwrap();
     let client = e2e::ring::binary("causeway-client").unwrap();

@@ -44,8 +44,9 @@ pub(crate) struct DeletionMark {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Removal {
     pub project: String,
-    /// A policy removes the region's record of the task too, but never a last copy. Otherwise a user deleted the results.
+    /// A policy never removes a last copy. Otherwise a user deleted the results.
     pub is_for_policy: bool,
+    /// A purge removes the region's record of the task too. A policy's removal is always one.
     pub is_purge: bool,
     /// The deleted files, which the region may also have cached.
     pub deleted: Vec<ContentDigest>,

@@ -125,8 +125,8 @@ pub struct DeleteQuery {
     /// Instead, give up the results that wait for space, so that the task ends with the others.
     #[serde(default)]
     waiting: bool,
-    /// Also erase the metrics, and remove the chunks from the storage engines of all regions at once. Otherwise they stay
-    /// for some days, for backups.
+    /// Also erase the metrics and other regions' records of the task, and remove the chunks from the storage engines of all
+    /// regions at once. Otherwise chunks stay for some days, for backups.
     #[serde(default)]
     purge: bool,
     /// Only report what would be freed.

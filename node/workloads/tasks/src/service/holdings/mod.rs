@@ -69,8 +69,8 @@ pub(super) fn read(tasks: &TaskReadModel, me: MemberId, project: &str) -> Result
     for row in REMOVALS.rows(records) {
         let ((member, id), removal) = row?;
         if removal.project == project {
-            // The deletion of results leaves the task's record, which a policy has yet to remove.
-            let is_removing = removal.is_for_policy || tasks.task(id)?.is_none();
+            // A deletion without a purge leaves the task's record, which a policy has yet to remove.
+            let is_removing = removal.is_purge || tasks.task(id)?.is_none();
             let presence = if is_removing { Presence::Removing } else { Presence::Stored };
             holdings.push(Holding::new(Kind::Task.in_project(project, id), member, presence));
             removing.insert((member, id));

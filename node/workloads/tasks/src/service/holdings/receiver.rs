@@ -22,10 +22,8 @@ pub(super) const CACHED_MAX: usize = 20_000;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct RemovalRequest {
     pub task: TaskId,
-    /// Whether the chunks leave the engine at once.
+    /// Whether the chunks leave the engine at once, and a custodian removes its record of the task.
     pub is_purge: bool,
-    /// Whether a custodian removes its record of the task too.
-    pub with_record: bool,
     /// The files that the origin lacks. A region that has one of them removes nothing yet.
     pub missing: Vec<ContentDigest>,
     /// Removed unless something else needs them, such as the inputs that a run has left.
@@ -65,7 +63,7 @@ impl TaskService {
         }
         uploads(tasks, &store).forget(None, &request.cached).map_err(|error| io::Error::other(error.detail))?;
 
-        if let Some(task) = task.filter(|_| request.with_record) {
+        if let Some(task) = task.filter(|_| request.is_purge) {
             tasks.forget(&[task], node_api::time::now())?;
         }
         Ok(true)

@@ -103,7 +103,7 @@ impl TaskService {
 
         let mut batch = RecordBatch::default();
         match progress {
-            Progress::Confirmed if removal.is_for_policy && self.read_model().task(id)?.is_some() => {
+            Progress::Confirmed if removal.is_purge && self.read_model().task(id)?.is_some() => {
                 let mut cleared = CLEARED.get(records, &id)?.unwrap_or_default();
                 cleared.push(member);
                 CLEARED.put(&mut batch, &id, &cleared);
@@ -136,7 +136,6 @@ impl TaskService {
         let mut request = RemovalRequest {
             task: id,
             is_purge: removal.is_purge,
-            with_record: is_for_policy,
             missing: Vec::new(),
             cached: removal.deleted.clone(),
         };
