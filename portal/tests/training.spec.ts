@@ -46,16 +46,21 @@ test('a folder runs on a chip from the price list, stops at a failure, and leave
   await script(page).fill('./train.sh\nls missing\necho unreachable');
   const deep = `src/${'模块'.repeat(20)}/net.py`;
   await chooseFolder(page, 'Choose the code folder', info.outputPath('code'), {
-    'train.sh': `#!/bin/sh\ncat ${deep} out/kept set/rows\nstat -c %Y train.sh\nls .env .git out/old.log 2>/dev/null\necho weights > model.pt\n`,
+    'train.sh': `#!/bin/sh\ncat ${deep} out/kept set/rows .env.example .pgpass\nstat -c %Y train.sh\nls .env .git out/old.log out/.netrc tls.key 2>/dev/null\necho weights > model.pt\n`,
     [deep]: 'deep\n',
     '.gitignore': '.env\nout/\n*.log\n',
-    '.causewayignore': '!out/\n',
+    '.causewayignore': '!out/\n!.pgpass\n',
     '.env': 'KEY=1',
+    '.env.example': 'template\n',
+    '.pgpass': 'named\n',
+    'out/.netrc': 'login',
+    'tls.key': '-----BEGIN PRIVATE KEY-----',
     '.git/HEAD': 'main',
     'out/kept': 'kept\n',
     'out/old.log': 'old',
   });
   await expect(page.getByText('Left out by ignore rules (3): .env, .git/, out/old.log')).toBeVisible();
+  await expect(page.getByText('Credentials are not sent: out/.netrc, tls.key.')).toBeVisible();
   await unfold(page, 'Data and models');
   await chooseFolder(page, 'Add a data folder', info.outputPath('set'), { '.gitignore': '*', rows: 'rows\n' });
   await expect(page.getByLabel('Path of the input')).toHaveValue('set');
@@ -72,7 +77,7 @@ test('a folder runs on a chip from the price list, stops at a failure, and leave
   await expect(status(page)).toHaveText('Failed');
   await expect(page.getByRole('region', { name: 'Program' })).toContainText('./train.sh');
   const lines = page.getByRole('group', { name: 'Standard output' }).locator('.log-row');
-  await expect(lines).toHaveText(['deep', 'kept', 'rows', '1700000000']);
+  await expect(lines).toHaveText(['deep', 'kept', 'rows', 'template', 'named', '1700000000']);
   await expect(page.getByRole('region', { name: 'Files left behind' })).toContainText('model.pt');
   await expectAccessible(page);
   expect(await unpacked(page, button(page, 'Download Files left behind'))).toBe('weights\n');

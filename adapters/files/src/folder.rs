@@ -11,6 +11,7 @@ mod rules;
 mod scan;
 #[cfg(test)]
 mod tests;
+mod withheld;
 
 pub use hashing::Hasher;
 pub use hashing::{Hashing, digest_of};

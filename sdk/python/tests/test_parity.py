@@ -106,6 +106,29 @@ def test_named_inputs_are_sent_with_their_contents(user):
         user.submit(document, follow_links=True)
 
 
+def test_credentials_are_sent_only_if_they_are_named(user, caplog):
+    shell(r"""mkdir -p work/.aws work/.ssh work/certs work/conf work/lib/.env data; cd work
+        key='-----BEGIN EC PRIVATE KEY-----'; printf '\357\273\277%s\r\n' "$key" > .ssh/id
+        printf '%s\n' "$key" | tee certs/tls.key conf/a.pem conf/b.pem conf/c.pem conf/d ../data/deploy > /dev/null
+        printf '%s\n' '-----BEGIN CERTIFICATE-----' > certs/ca.pem; cat certs/ca.pem certs/tls.key > conf/both
+        printf '{"private_key": "%s"}' "$key" > conf/account.json; printf 'KEY = (\n%s' "$key" > lib/.env/quoted.py
+        touch .aws/credentials .env .env.example .netrc .ssh/id.pub lib/prod.env ../data/rows ../data/.env
+        printf '!.aws/\n!/.netrc\n!lib/**\n' > .causewayignore""")
+    os.chdir("work")
+    inputs = ["certs", "conf/a.pem", "conf/b.*", {"path": "data", "from": "../data"}]
+    command = ["sh", "-c", "test ! -e .env && " + LIST, ".", "--key=./conf/c.pem"]
+
+    task = user.submit({"name": "keys", "workdir": ".", "command": command, "inputs": inputs})
+    public = [".causewayignore", ".env.example", ".ssh/id.pub", "certs/ca.pem", "data/rows", "lib/.env/quoted.py"]
+    named = [".aws/credentials", ".netrc", "certs/tls.key", "conf/a.pem", "conf/b.pem", "conf/c.pem"]
+    assert sorted(line.split()[0] for line in printed(task)) == sorted(public + named)
+
+    warnings = caplog.text.replace('"', "").replace("'", "")
+    withheld = ".env, .ssh/id, conf/account.json, conf/both, conf/d, lib/prod.env"
+    assert f"workdir: credentials are not sent: {withheld};" in warnings
+    assert "input data: credentials are not sent: .env, deploy;" in warnings
+
+
 @pytest.mark.parametrize("fetcher", [Cli, Client])
 def test_a_download_undoes_no_local_change(user, fetcher, caplog):
     shell(

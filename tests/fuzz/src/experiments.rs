@@ -48,7 +48,7 @@ fn dvc(files: &[u8]) -> bool {
         std::fs::write(folder.join(name), content).expect("an empty folder");
     }
 
-    let selection = Selection { folder, pattern: None, base: folder, replaced: &[], is_named: true };
+    let selection = Selection::named(folder);
     let listing = list_dataset(&selection, false, 100).expect("a file that DVC cannot read declares nothing");
     let has = |name: &str| listing.scan.entries.iter().any(|entry| entry.path == Path::new(name));
 

@@ -5,6 +5,7 @@
 
 use super::tree::{Entry, Listing, Writers};
 use crate::archive::tree::{Folder, kind};
+use crate::credentials;
 use adapter_contract::job::{CHECKPOINT_PATHS_VARIABLE, RunOptions};
 use cpi::task::job::TaskDocument;
 use data_encoding::HEXLOWER;
@@ -23,8 +24,8 @@ use std::path::{Path, PathBuf};
 pub const RESTORED_ASIDE: &str = ".causeway-checkpoint";
 /// The file in the store that has the fingerprints of the inputs.
 const INPUTS: &str = "checkpoint.inputs";
-/// The run's folder is also `HOME`, where tools keep caches and credentials.
-const HOME_NAMES: &str = ".aws .cache .docker .git-credentials .huggingface .kaggle .netrc .nv .ssh .triton";
+/// The run's folder is also `HOME`, where tools keep these caches.
+const CACHE_NAMES: [&str; 3] = [".cache", ".nv", ".triton"];
 /// A link that leaves the checkpoint is stored as a link to this and its target in hex, which is safe to unpack.
 const OUTSIDE_LINK: &str = ".causeway-outside/";
 const LINK_BYTES_MAX: usize = 4095;
@@ -37,6 +38,8 @@ pub struct Selection {
     paths: Vec<PathBuf>,
     /// Volumes and read-only inputs.
     excluded: Vec<PathBuf>,
+    /// The task's hidden outputs, which are saved even if they are credentials.
+    outputs: Vec<PathBuf>,
     #[serde(skip)]
     inputs: HashSet<[u8; 8]>,
 }
@@ -57,7 +60,11 @@ impl Selection {
         excluded.extend(job.lasting_volumes.iter().map(|volume| &volume.path));
         excluded.extend(job.datasets.iter().map(|input| &input.path));
         excluded.extend(job.models.iter().map(|input| &input.path));
-        Some(serde_json::json!({ "paths": job.checkpoint_paths, "excluded": excluded }).to_string())
+
+        let outputs = task.outputs.iter().map(|output| &output.path);
+        let outputs = outputs.chain(job.uploads.iter().map(|upload| &upload.path));
+        let outputs: Vec<&String> = outputs.filter(|path| path.starts_with('.')).collect();
+        Some(serde_json::json!({ "paths": job.checkpoint_paths, "excluded": excluded, "outputs": outputs }).to_string())
     }
 
     /// `variable` is the value of [`CHECKPOINT_PATHS_VARIABLE`]. `None` unless the checkpoint is in the run's folder itself.
@@ -121,12 +128,18 @@ impl Selection {
         }
 
         let is_own = path.as_os_str().as_bytes().starts_with(b".causeway");
-        let is_home = HOME_NAMES.split(' ').any(|name| path.as_os_str() == name);
-        !is_own && !is_home && !path.ends_with("__pycache__")
+        let is_cache = CACHE_NAMES.iter().any(|name| path.as_os_str() == *name);
+        !is_own && !is_cache && !path.ends_with("__pycache__")
     }
 
     pub(super) fn includes(&self, entry: &Entry) -> bool {
-        if self.paths.is_empty() { !self.inputs.contains(&fingerprint(entry)) } else { self.is_named(&entry.path) }
+        if !self.paths.is_empty() {
+            return self.is_named(&entry.path);
+        }
+
+        let is_output = self.outputs.iter().any(|output| entry.path.starts_with(output));
+        let is_credential = entry.kind.is_file() && !is_output && credentials::is_in_home(&entry.path);
+        !is_credential && !self.inputs.contains(&fingerprint(entry))
     }
 
     /// Moves the contents of `from` into `to`. A named path gets exactly what was saved.
@@ -218,4 +231,31 @@ fn copy_owner_and_time(stat: &Stat, folder: &Folder, name: &OsStr) {
     let time = Timespec { tv_sec: stat.st_mtime as _, tv_nsec: stat.st_mtime_nsec as _ };
     let times = Timestamps { last_access: time, last_modification: time };
     let _ = rustix::fs::utimensat(folder.file(), name, &times, AtFlags::SYMLINK_NOFOLLOW);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cpi::task::{Format, parse_task};
+
+    /// The files that a task with these fields saves.
+    fn saved(fields: &str) -> Vec<PathBuf> {
+        let run = tempfile::tempdir().unwrap();
+        for path in [".aws/credentials", ".cache/a", ".env", ".netrc", ".state/step", "out/pole.env", "tls.key"] {
+            std::fs::create_dir_all(run.path().join(path).parent().unwrap()).unwrap();
+            std::fs::write(run.path().join(path), "-----BEGIN PRIVATE KEY-----").unwrap();
+        }
+
+        let task = parse_task(format!("name: t\nrun: x\n{fields}").as_bytes(), Format::Yaml).unwrap();
+        let selection: Selection = serde_json::from_str(&Selection::variable_of(&task).unwrap()).unwrap();
+        let listing = Listing::selected(run.path(), Path::new("."), &Writers::new(), Some(&selection)).unwrap();
+        listing.entries.into_iter().filter(|entry| entry.kind.is_file()).map(|entry| entry.path).collect()
+    }
+
+    #[test]
+    fn the_credentials_of_home_are_saved_only_if_they_are_named() {
+        let results = [".env", ".state/step", "out/pole.env", "tls.key"];
+        assert_eq!(saved("checkpoint: .\noutputs: [.env]"), results.map(Path::new));
+        assert_eq!(saved("checkpoint: [.aws, .netrc]"), [".aws/credentials", ".netrc"].map(Path::new));
+    }
 }

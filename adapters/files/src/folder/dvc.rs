@@ -141,7 +141,7 @@ mod tests {
         }
 
         let folder = &project.path().join("data");
-        let selection = Selection { folder, pattern: None, base: folder, replaced: &[], is_named: true };
+        let selection = Selection::named(folder);
         let listing = list_dataset(&selection, false, 100).unwrap();
 
         for data in ["images/a.jpg", "made/rows"].map(Path::new) {

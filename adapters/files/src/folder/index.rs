@@ -55,6 +55,11 @@ impl FileIndex {
         self.source.is_some() && self.source == folder_digest(folder)
     }
 
+    /// Whether an input has the entry `path` of the run's folder.
+    pub fn contains(&self, path: &Path) -> bool {
+        self.items.contains_key(path.strip_prefix(".").unwrap_or(path))
+    }
+
     /// Adds an input that is a single file.
     pub fn add_file(&mut self, path: &str, digest: ContentDigest, meta: Option<&Metadata>) {
         self.items.insert(path.into(), Item { modified: meta.map(modified).unwrap_or_default(), digest: Some(digest) });

@@ -86,6 +86,13 @@ impl Rules {
         })
     }
 
+    /// Whether a `!` line includes an entry by its name, and not as one of everything in a folder.
+    pub fn names(&self, path: &Path, is_folder: bool) -> bool {
+        let mut matches = self.files.iter().rev().map(|rules| rules.matched(path, is_folder));
+        let deciding = matches.find(|found| !found.is_none());
+        matches!(deciding, Some(Match::Whitelist(line)) if !matches_everything(line.original()))
+    }
+
     /// Whether Git tracks `path` or something below it.
     pub fn tracks(&self, path: &Path) -> bool {
         let mut following = self.tracked.range::<Path, _>((Bound::Included(path), Bound::Unbounded));
@@ -120,6 +127,12 @@ impl Rules {
         self.files.push(rules.build().map_err(invalid)?);
         Ok(())
     }
+}
+
+/// Whether a pattern matches whatever is in a folder, as `!*/` and `src/**` do.
+pub(super) fn matches_everything(pattern: &str) -> bool {
+    let pattern = pattern.trim_end().trim_start_matches('!').trim_end_matches('/');
+    matches!(pattern.rsplit('/').next(), Some("*" | "**"))
 }
 
 /// What Git ignores in `folder`, relative to it, without the contents of folders.

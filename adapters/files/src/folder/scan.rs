@@ -4,7 +4,8 @@ use super::dvc::DvcOutputs;
 use super::index::{FileIndex, Item, link_digest};
 use super::parts::{Entry, EntryKind, Part, SourceFile, split_with};
 use super::pattern::{Pattern, Position};
-use super::rules::{Inherited, Rules, ignored_by_git};
+use super::rules::{Inherited, Rules, ignored_by_git, matches_everything};
+use super::withheld::withheld;
 use crate::archive::{ArchiveError, ENTRIES_MAX, is_safe_link};
 use crate::portable::{mode_of, modified};
 use std::ffi::OsStr;
@@ -34,6 +35,15 @@ pub struct Selection<'a> {
     pub replaced: &'a [PathBuf],
     /// Whether the folder is an input of its own. The ignore files are then disregarded if they leave none of its files.
     pub is_named: bool,
+    /// Relative paths that the task's command names. They are sent even if they are credentials.
+    pub arguments: &'a [PathBuf],
+}
+
+impl<'a> Selection<'a> {
+    /// All of a folder that the user has named, without a task document.
+    pub fn named(folder: &'a Path) -> Self {
+        Self { folder, pattern: None, base: folder, replaced: &[], is_named: true, arguments: &[] }
+    }
 }
 
 /// The selected entries.
@@ -45,6 +55,8 @@ pub struct Scan {
     pub ignored: Vec<PathBuf>,
     /// Sockets, FIFOs and devices, which are left out.
     pub special: Vec<PathBuf>,
+    /// Keys and logins that the user has not named, which are left out.
+    pub credentials: Vec<PathBuf>,
 }
 
 /// A [`Scan`] with modification times, and with what it includes that a user may not expect.
@@ -62,9 +74,28 @@ pub struct Listing {
     times: Vec<(i64, u32)>,
     /// Whether the ignore rules themselves left a file other than a placeholder.
     has_content: bool,
+    /// The entries that a pattern or a `!` line names.
+    named: Vec<PathBuf>,
 }
 
 impl Listing {
+    /// Removes the entries that are not wanted, with their times.
+    pub fn retain(&mut self, is_wanted: impl Fn(&Entry) -> bool) {
+        let mut entries = self.scan.entries.iter();
+        self.times.retain(|_| entries.next().is_some_and(&is_wanted));
+        self.scan.entries.retain(is_wanted);
+    }
+
+    fn leave_out_credentials(&mut self, root: &Path, selection: &Selection<'_>) {
+        self.named.extend_from_slice(selection.arguments);
+        self.named.extend(selection.is_named.then(PathBuf::new));
+
+        let credentials = withheld(root, &self.scan.entries, &self.named, &self.followed);
+        self.retain(|entry| !credentials.contains(&entry.path));
+        self.followed.retain(|path| !credentials.contains(path));
+        self.scan.credentials = credentials.into_iter().collect();
+    }
+
     /// Like [`super::split`]. Also adds the entries to `index`, as the contents of the run's folder `into`.
     pub fn split(
         &self,
@@ -100,8 +131,9 @@ pub fn scan(selection: &Selection<'_>) -> Result<Scan, ArchiveError> {
     list(selection, false).map(|listing| listing.scan)
 }
 
-/// Lists a selection. `.git` and Python virtual environments are left out. A link that leaves the folder is replaced by
-/// its target with `follows_links`, or if it leads from a named folder to a file in a cache. Otherwise it is an error.
+/// Lists a selection. `.git`, Python virtual environments and credentials are left out. A link that leaves the folder is
+/// replaced by its target with `follows_links`, or if it leads from a named folder to a file in a cache. Otherwise it is
+/// an error.
 pub fn list(selection: &Selection<'_>, follows_links: bool) -> Result<Listing, ArchiveError> {
     list_up_to(selection, follows_links, ENTRIES_MAX)
 }
@@ -133,10 +165,11 @@ fn list_with(selection: &Selection<'_>, options: Options) -> Result<Listing, Arc
     if !listing.has_content && !listing.scan.ignored.is_empty() {
         listing = Scanner::run(selection, fallback, options)?;
     }
-    if selection.is_named
-        && selection.pattern.is_none()
-        && let Ok(root) = selection.folder.canonicalize()
-    {
+
+    let root = selection.folder.canonicalize().map_err(|error| ArchiveError::io(selection.folder, error))?;
+    listing.leave_out_credentials(&root, selection);
+
+    if selection.is_named && selection.pattern.is_none() {
         let is_sent = |path: &PathBuf| listing.scan.entries.binary_search_by(|entry| entry.path.cmp(path)).is_ok();
         listing.ignored_by_git = ignored_by_git(&root).into_iter().filter(is_sent).collect();
     }
@@ -247,6 +280,9 @@ impl<'a> Scanner<'a> {
         };
         match self.pattern.as_ref().zip(next.as_ref()) {
             Some((pattern, next)) if pattern.is_match(next, meta.is_dir()) => {
+                if !self.selection.pattern.is_some_and(matches_everything) {
+                    self.listing.named.push(path.to_owned());
+                }
                 return self.add(path, source, meta, true);
             }
             Some((_, next)) if meta.is_dir() => return self.folder(path, Some(next)),
@@ -273,6 +309,10 @@ impl<'a> Scanner<'a> {
         if !is_included {
             self.listing.scan.ignored.push(path.to_owned());
             return Ok(());
+        }
+
+        if self.own_rules.names(&source, meta.is_dir()) {
+            self.listing.named.push(path.to_owned());
         }
         self.add(path, source, meta, false)
     }

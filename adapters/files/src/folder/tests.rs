@@ -12,7 +12,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 fn whole(folder: &Path) -> Selection<'_> {
-    Selection { folder, pattern: None, base: folder, replaced: &[], is_named: false }
+    Selection { is_named: false, ..Selection::named(folder) }
 }
 
 fn write(root: &Path, path: &str, content: impl AsRef<[u8]>) {
@@ -79,15 +79,76 @@ fn ignore_files_apply_however_they_were_saved_but_not_to_a_named_input() {
 #[test]
 fn the_ignore_files_of_skypilot_and_dstack_only_leave_out_more() {
     let dir = tempfile::tempdir().unwrap();
-    for path in ["a.env", "b.env", "c.env", "a.log", "src/key", "src/main.py"] {
+    for path in ["a.cfg", "b.cfg", "c.cfg", "a.log", "src/key", "src/main.py"] {
         write(dir.path(), path, "");
     }
     write(dir.path(), ".gitignore", "*.log\n.*ignore\n");
-    write(dir.path(), ".skyignore", "*.env\n!b.env\n!a.log\n");
+    write(dir.path(), ".skyignore", "*.cfg\n!b.cfg\n!a.log\n");
     write(dir.path(), "src/.dstackignore", "key\n");
-    write(dir.path(), IGNORE_FILE, "!c.env\n");
+    write(dir.path(), IGNORE_FILE, "!c.cfg\n");
 
-    assert_eq!(files(&whole(dir.path())), ["b.env", "c.env", "src/main.py"]);
+    assert_eq!(files(&whole(dir.path())), ["b.cfg", "c.cfg", "src/main.py"]);
+}
+
+/// A project with credentials, and with files that only look like them.
+fn project_with_credentials() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    for path in [".env", ".aws/credentials", "lib/.netrc", "lib/huggingface/token", "lib/prod.env"] {
+        write(dir.path(), path, "secret");
+    }
+    for path in [".ssh/id", "certs/tls.key", "lib/deploy.pem"] {
+        write(dir.path(), path, "-----BEGIN PRIVATE KEY-----\n");
+    }
+    for path in [".env.example", ".ssh/id.pub", "certs/ca.pem", "lib/.env/site.py", "lib/huggingface/model"] {
+        write(dir.path(), path, "public");
+    }
+    dir
+}
+
+fn credentials(selection: &Selection<'_>) -> String {
+    let paths = scan(selection).unwrap().credentials;
+    paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn credentials_are_left_out_and_listed_but_their_public_parts_are_sent() {
+    let dir = project_with_credentials();
+    let public = [".env.example", ".ssh/id.pub", "certs/ca.pem", "lib/.env/site.py", "lib/huggingface/model"];
+    assert_eq!(files(&whole(dir.path())), public);
+
+    let all =
+        ".aws/credentials .env .ssh/id certs/tls.key lib/.netrc lib/deploy.pem lib/huggingface/token lib/prod.env";
+    assert_eq!(credentials(&whole(dir.path())), all);
+
+    write(dir.path(), IGNORE_FILE, "*\n!*/\n!**\n!lib/\n!lib/**\n");
+    assert_eq!(credentials(&whole(dir.path())), all);
+}
+
+#[test]
+fn a_credential_is_sent_if_it_or_its_folder_of_keys_is_named() {
+    let dir = project_with_credentials();
+    let named = |name, pattern| credentials(&Selection { pattern, ..Selection::named(&dir.path().join(name)) });
+    assert_eq!([".aws", ".ssh", "certs"].map(|name| named(name, None)), ["", "", ""]);
+    assert_eq!(named("lib/huggingface", None), "token");
+    assert_eq!(named("lib", Some("*")), "deploy.pem huggingface/token prod.env");
+    assert_eq!(named("lib", Some("*.pem")), "");
+
+    write(dir.path(), IGNORE_FILE, "!/.env\r\n!.aws/\r\n!.ssh/id\r\n!*.env\r\n");
+    let arguments = ["certs", "lib", "lib/deploy.pem"].map(Into::into);
+    let selection = Selection { arguments: &arguments, ..whole(dir.path()) };
+    assert_eq!(credentials(&selection), "lib/.netrc lib/huggingface/token");
+}
+
+#[test]
+fn a_followed_link_does_not_hide_a_credential() {
+    let dir = project_with_credentials();
+    write(dir.path(), "job/main.py", "");
+    std::os::unix::fs::symlink("../.aws", dir.path().join("job/cloud")).unwrap();
+    std::os::unix::fs::symlink("../.env", dir.path().join("job/settings")).unwrap();
+
+    let listing = list(&whole(&dir.path().join("job")), true).unwrap();
+    assert_eq!(listing.scan.credentials, ["cloud/credentials", "settings"].map(Path::new));
+    assert_eq!(listing.followed, [Path::new("cloud")]);
 }
 
 #[test]
@@ -131,6 +192,8 @@ fn the_index_restores_times_and_is_all_that_a_touch_changes() {
     let mut paths: Vec<String> = (0..700).map(|number| format!("src/a b\n{number}")).collect();
     paths.iter().for_each(|path| write(from.path(), path, ""));
     paths.push("src".to_owned());
+    // An entry that is left out must not shift the times of the others.
+    write(from.path(), ".env", "");
     let before = parts_of(from.path()).0.digest;
     let time = std::time::UNIX_EPOCH + std::time::Duration::new(1_700_000_000, 5);
     fs::File::open(from.path().join(&paths[9])).unwrap().set_modified(time).unwrap();
@@ -146,6 +209,7 @@ fn the_index_restores_times_and_is_all_that_a_touch_changes() {
         let [sent, found] = [&from, &to].map(|root| root.path().join(&path).metadata().unwrap().modified().unwrap());
         assert_eq!(found, sent, "{path}");
     }
+    fs::remove_file(from.path().join(".env")).unwrap();
     assert_eq!(snapshot(to.path()), snapshot(from.path()));
     assert_eq!(FileIndex::read(&bytes_of(&parts[0])[..]).unwrap(), None);
     assert_eq!(FileIndex::read(&index.to_bytes()[..]).unwrap(), Some(index));

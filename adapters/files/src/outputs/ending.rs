@@ -119,8 +119,9 @@ impl Ending {
         all.failure = self.failure.clone().or(upload_failure).or(all.failure);
         if self.wants(LEFT_BEHIND_OUTPUT) {
             let (covered, bytes_max) = (self.covered(&wanted, &all), bytes_left.min(self.file_bytes_max));
+            let checkpoint = self.checkpoint.as_deref();
             if let Some((summary, archive)) =
-                left_behind::collect(packing, &self.temporary, &covered, self.checkpoint.as_deref(), bytes_max)
+                left_behind::collect(packing, &self.temporary, &covered, checkpoint, bytes_max, &mut all.warnings)
             {
                 report.left_behind = Some(summary);
                 all.found.extend(archive);

@@ -9,6 +9,7 @@ use super::report::{LEFT_BEHIND_OUTPUT, LeftBehind, LeftFile};
 use super::temporary::TemporaryFolder;
 use crate::archive::tree::{Folder, kind};
 use crate::archive::{ArchiveError, ENTRIES_MAX};
+use crate::credentials;
 use crate::folder::{Pattern, is_pattern};
 use adapter_contract::chunks::PartName;
 use adapter_contract::contract::OutputFound;
@@ -31,9 +32,9 @@ const HEADER_BYTES: u64 = 2048;
 /// The file, next to the archives, that lists what existed before the command.
 const BASELINE: &str = "baseline";
 
-/// What tools write into `HOME`, which is the run's folder: caches, packages, settings and credentials.
-const HOME_NAMES: &str = ".aws .bash_history .cargo .causeway .conda .config .cupy .docker .git-credentials .gradle \
-    .huggingface .ipython .kaggle .keras .local .m2 .netrc .npm .nv .python_history .rustup .ssh .triton .wget-hsts";
+/// What tools write into `HOME`, which is the run's folder: caches, packages and settings.
+const TOOL_NAMES: &str = ".bash_history .cargo .causeway .conda .config .cupy .gradle .ipython .keras .local .m2 .npm \
+    .nv .python_history .rustup .triton .wget-hsts";
 /// Caches at any depth.
 const CACHE_NAMES: [&str; 4] = [".cache", ".git", "__pycache__", "node_modules"];
 /// Where the parts of a restored checkpoint wait until they are moved. Their files are no inputs.
@@ -123,7 +124,7 @@ fn walk(
         }
         for name in names {
             let is_cache = CACHE_NAMES.iter().chain(&RESTORED_NAMES).any(|cache| name == *cache)
-                || (is_top && HOME_NAMES.split(' ').any(|own| name == own));
+                || (is_top && TOOL_NAMES.split(' ').any(|own| name == own));
             let Some(stat) = folder.stat(&name).ok().filter(|_| !is_cache) else { continue };
             let path = path.join(name);
             match kind(&stat) {
@@ -162,16 +163,17 @@ struct NewFile<'a> {
 }
 
 /// Packs as many new files as fit in `bytes_max`, the latest first and temporary ones last. Returns `None` if there is no
-/// new file.
+/// new file. Credentials are left out, and named in `warnings`.
 pub(super) fn collect(
     packing: Packing<'_>,
     temporary: &[TemporaryFolder],
     covered: &Covered,
     checkpoint: Option<&str>,
     bytes_max: u64,
+    warnings: &mut Vec<String>,
 ) -> Option<(LeftBehind, Option<OutputFound>)> {
     let Packing { work, archives, .. } = packing;
-    let (mut summary, mut files) = find(work, temporary, archives, covered);
+    let (mut summary, mut files) = find(work, temporary, archives, covered, warnings);
     if files.is_empty() {
         return None;
     }
@@ -214,15 +216,26 @@ fn find<'a>(
     temporary: &'a [TemporaryFolder],
     archives: &Path,
     covered: &Covered,
+    warnings: &mut Vec<String>,
 ) -> (LeftBehind, Vec<NewFile<'a>>) {
     // Without a baseline the inputs count as new, which loses nothing.
     let baseline = std::fs::read(archives.join(BASELINE)).unwrap_or_default();
     let (baseline, _) = baseline.as_chunks::<8>();
     let (mut summary, mut files) = (LeftBehind::default(), Vec::new());
+    let mut withheld = 0;
     let problem = walk_all(work, temporary, covered, |temporary, path, stat| {
         if baseline.binary_search(&fingerprint(stat)).is_ok() {
             return;
         }
+        if credentials::is_in_home(&path) {
+            withheld += 1;
+            if withheld <= NAMED_MAX {
+                let path = temporary.map_or(path.clone(), |folder| folder.root.join(&path));
+                warnings.push(format!("the credential {path:?} is not kept; to get it, name it in `outputs`"));
+            }
+            return;
+        }
+
         let (size_bytes, modified) = (stat.st_size.unsigned_abs(), (stat.st_mtime.into(), stat.st_mtime_nsec.into()));
         summary.files += 1;
         summary.size_bytes = summary.size_bytes.saturating_add(size_bytes);
@@ -232,6 +245,10 @@ fn find<'a>(
             keep_largest(&mut files);
         }
     });
+    if withheld > NAMED_MAX {
+        warnings.push(format!("{} more credentials are not kept", withheld - NAMED_MAX));
+    }
+
     keep_largest(&mut files);
     let too_many = (summary.files > FILES_MAX as u64).then(|| format!("only the {FILES_MAX} largest files are kept"));
     summary.problem = problem.map(|error| format!("not every folder was searched: {error}")).or(too_many);

@@ -127,6 +127,24 @@ fn new_and_changed_files_are_kept_without_inputs_outputs_and_caches() {
 }
 
 #[test]
+fn credentials_in_home_are_named_and_not_kept_unless_they_are_outputs() {
+    let (work, archives) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let wanted =
+        [".env", LEFT_BEHIND_OUTPUT, REPORT_OUTPUT].map(|path| RunOutput { path: path.into(), optional: true });
+    let ending = Ending::new(work.path().into(), archives.path().into(), wanted.into(), &RunOptions::default());
+    ending.record_inputs();
+    for name in [".env", ".netrc", "pole.env"] {
+        std::fs::write(work.path().join(name), "new").unwrap();
+    }
+
+    let collected = ending.collect();
+    assert_eq!(collected.found[0].path, ".env");
+    assert_eq!(collected.warnings, ["the credential \".netrc\" is not kept; to get it, name it in `outputs`"]);
+    let report = std::fs::read(archives.path().join(REPORT_OUTPUT)).unwrap();
+    assert_eq!(kept_names(serde_json::from_slice(&report).unwrap()), ["pole.env"]);
+}
+
+#[test]
 fn the_latest_files_that_fit_are_kept_and_all_are_counted() {
     let script = "truncate -s 1M a b; truncate -s 1T hole; touch -d yesterday a";
     let (reason, _, report) = ending(script, |run| run.file_bytes_max = 3 << 19);

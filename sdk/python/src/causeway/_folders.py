@@ -2,12 +2,14 @@
 
 import os
 import stat
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
 from pathlib import Path, PurePosixPath
 
+from ._credentials import is_listed, is_private_key, is_public
 from ._dvc import DvcOutputs
-from ._rules import IGNORE_FILE, Inherited, Rules, git
+from ._rules import IGNORE_FILE, Inherited, Rules, git, matches_everything
 from .errors import CausewayError
 
 ENTRIES_MAX = 2_000_000
@@ -48,21 +50,63 @@ class Listing:
     ignored_by_git: list[Path] = field(default_factory=list)
     followed: list[Path] = field(default_factory=list)
     special: list[Path] = field(default_factory=list)
+    # Keys and logins that the user has not named, which are left out.
+    credentials: list[Path] = field(default_factory=list)
+    # The entries that a pattern or a `!` line names.
+    named: set[Path] = field(default_factory=set)
     has_content: bool = False
 
 
-def select(selection: Selection, base: Path, replaced: set[Path], follows_links: bool) -> Listing:
-    """Lists a selection without the entries that other inputs replace. `base` is the document's folder."""
+def select(
+    selection: Selection, base: Path, replaced: set[Path], follows_links: bool, arguments: Iterable[Path] = ()
+) -> Listing:
+    """Lists a selection without the entries that other inputs replace. `base` is the document's folder.
+
+    `arguments` are the paths that the task's command names. They are sent even if they are credentials.
+    """
     # A repository ignores its data sets, which is why they are named as inputs.
     scanner = _Scanner(selection, replaced, follows_links, "none" if selection.is_named else "all", Listing())
     listing = scanner.run(base)
     if listing.ignored and not listing.has_content:
         listing = replace(scanner, inherited=None if selection.is_named else "specific", listing=Listing()).run(base)
+
+    listing.named.update(arguments, [selection.root] if selection.is_named else [])
+    _leave_out_credentials(selection.root, listing)
+
     if selection.is_named and not selection.pattern:
         names = git(selection.root, "ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory")
         ignored = {selection.root / name for name in names}
         listing.ignored_by_git = [entry.path for entry in listing.entries if entry.path in ignored]
     return listing
+
+
+def _leave_out_credentials(root: Path, listing: Listing) -> None:
+    """A credential is sent if it is named, or in a named folder that has only credentials and their public parts."""
+    followed = set(listing.followed)
+    # The folder's own name counts, as in `huggingface/token`.
+    start = len(root.parent.as_posix().rstrip("/")) + 1
+
+    def is_credential(entry: Entry) -> bool:
+        path = entry.path
+        is_followed = bool(followed) and not followed.isdisjoint([path, *path.parents])
+        if is_listed(path.as_posix()[start:]) or (is_followed and is_listed(path.resolve().as_posix())):
+            return True
+        return is_private_key(path, entry.status.st_size)
+
+    files = [entry for entry in listing.entries if stat.S_ISREG(entry.status.st_mode)]
+    found = {entry.path for entry in files if is_credential(entry)}
+    if not found:
+        return
+
+    withheld = set(found)
+    for named in listing.named & (found | {folder for path in found for folder in path.parents}):
+        below = [named] if named in found else (entry.path for entry in files if entry.path.is_relative_to(named))
+        if all(path in found or is_public(path.relative_to(root).as_posix()) for path in below):
+            withheld = {path for path in withheld if not path.is_relative_to(named)}
+
+    listing.entries = [entry for entry in listing.entries if entry.path not in withheld]
+    listing.followed = [path for path in listing.followed if path not in withheld]
+    listing.credentials = sorted(withheld)
 
 
 def is_safe_link(target: str, depth: int) -> bool:
@@ -134,6 +178,8 @@ class _Scanner:
             if rests is None:
                 self._entry(path, is_folder, scope)
             elif () in (after := _step(rests, name)) and (is_folder or not str(self.selection.pattern).endswith("/")):
+                if not matches_everything(str(self.selection.pattern)):
+                    self.listing.named.add(path)
                 self._add(path, scope, is_match=True)
             elif after and is_folder:
                 self._folder(path, scope, after)
@@ -153,8 +199,11 @@ class _Scanner:
             is_included = not is_environment and (not is_excluded or is_data or path in scope.git.tracked)
         if is_included is False:
             self.listing.ignored.append(path)
-        else:
-            self._add(path, replace(scope, is_excluded=is_excluded))
+            return
+
+        if scope.own.names(path, is_folder):
+            self.listing.named.add(path)
+        self._add(path, replace(scope, is_excluded=is_excluded))
 
     def _add(self, path: Path, scope: _Scope, is_match: bool = False) -> None:
         if len(self.listing.entries) == ENTRIES_MAX:

@@ -31,6 +31,7 @@ class _Rule:
     # Matches absolute paths, with a trailing slash for a folder.
     pattern: re.Pattern[str]
     includes: bool
+    matches_everything: bool
 
 
 @dataclass(frozen=True)
@@ -75,11 +76,12 @@ class Rules:
                 continue
             pattern = line.removeprefix("!").removesuffix("/")
             start = re.escape(base.as_posix().rstrip("/")) + ("/" if "/" in pattern else "/(?:.*/)?")
-            body = _translate(pattern.removeprefix("/"), file.name == IGNORE_FILE)
+            body = translate(pattern.removeprefix("/"), file.name == IGNORE_FILE)
             end = "(?<!/)/" if line.endswith("/") else "(?<!/)/?"
             try:
                 flags = re.DOTALL | (re.IGNORECASE if self.ignores_case else re.NOFLAG)
-                added.append(_Rule(re.compile(start + body + end, flags), line.startswith("!")))
+                compiled = re.compile(start + body + end, flags)
+                added.append(_Rule(compiled, line.startswith("!"), matches_everything(line)))
             except re.error as error:
                 # Git skips a line that is not a pattern. In our own file, that could send what was meant to stay.
                 if file.name == IGNORE_FILE:
@@ -88,11 +90,25 @@ class Rules:
 
     def includes(self, path: Path, is_folder: bool) -> bool | None:
         """Whether the rules include or exclude an entry, if any of them matches it."""
+        rule = self._deciding(path, is_folder)
+        return rule.includes if rule else None
+
+    def names(self, path: Path, is_folder: bool) -> bool:
+        """Whether a `!` line includes an entry by its name, and not as one of everything in a folder."""
+        rule = self._deciding(path, is_folder) if self.rules else None
+        return rule is not None and rule.includes and not rule.matches_everything
+
+    def _deciding(self, path: Path, is_folder: bool) -> _Rule | None:
         text = path.as_posix() + "/" * is_folder
-        return next((rule.includes for rule in reversed(self.rules) if rule.pattern.fullmatch(text)), None)
+        return next((rule for rule in reversed(self.rules) if rule.pattern.fullmatch(text)), None)
 
 
-def _translate(pattern: str, has_braces: bool) -> str:
+def matches_everything(pattern: str) -> bool:
+    """Whether a pattern matches whatever is in a folder, as `!*/` and `src/**` do."""
+    return pattern.removeprefix("!").rstrip("/").split("/")[-1] in ("*", "**")
+
+
+def translate(pattern: str, has_braces: bool) -> str:
     """A regular expression for the entry itself. The libraries for this syntax also match everything below it."""
 
     def translated(token: str) -> str:
@@ -105,8 +121,8 @@ def _translate(pattern: str, has_braces: bool) -> str:
             is_negated = inner[0] in "!^"
             return "(?!/)[" + "^" * is_negated + re.escape(inner[is_negated:]).replace("\\-", "-") + "]"
         if has_braces:
-            return "(?:" + "|".join(_translate(one, False) for one in inner.split(",")) + ")"
-        return r"\{" + _translate(inner, False) + r"\}"
+            return "(?:" + "|".join(translate(one, False) for one in inner.split(",")) + ")"
+        return r"\{" + translate(inner, False) + r"\}"
 
     for name, members in CLASSES.items():
         pattern = pattern.replace(name, members)

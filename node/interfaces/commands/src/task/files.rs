@@ -75,6 +75,12 @@ fn some_of(paths: &[impl AsRef<std::path::Path>]) -> String {
     }
 }
 
+/// Names every credential that is left out. `remedy` is how to send one.
+fn credentials_warning(paths: &[std::path::PathBuf], remedy: &str) -> String {
+    let names: Vec<String> = paths.iter().map(|path| format!("{path:?}")).collect();
+    format!("credentials are not sent: {}; to send one, {remedy}", names.join(", "))
+}
+
 /// Names the optional outputs that a task did not return, on standard error.
 pub(crate) fn warn_of_missing(output: &Output, task: &TaskView) {
     for missing in &task.missing_outputs {

@@ -12,6 +12,7 @@ import { progressText } from '../detail/Transfer';
 import type { Draft, Path } from './draft';
 import { Problems, TextField, useEditor } from './fields';
 import { ENVIRONMENT_FOLDER, type Part, type Uploads } from './useUploads';
+import { Withheld } from './Withheld';
 
 const t = texts({
   inputs: ['Input files', '输入文件'],
@@ -153,7 +154,7 @@ function FolderButton({ label, onChoose }: { label: string; onChoose: (files: Fi
 /** The uploads in flight, and what was left out of the last folder. */
 function Progress({ uploads, part }: { uploads: Uploads; part: Part }): ReactNode {
   const open = uploads.open.filter((upload) => upload.part === part);
-  const ignored = uploads.ignored[part];
+  const { ignored = [], credentials = [] } = uploads.leftOut[part] ?? {};
   return (
     <>
       {open.map((upload, index) => (
@@ -182,6 +183,7 @@ function Progress({ uploads, part }: { uploads: Uploads; part: Part }): ReactNod
           {ignored.length > IGNORED_SHOWN && ', …'}
         </small>
       )}
+      <Withheld credentials={credentials} />
     </>
   );
 }

@@ -1,6 +1,7 @@
 /** Packs a folder that the user chose as a tar archive, with the ignore rules of docs/data/files.md. */
 
 import ignore, { type Ignore } from 'ignore';
+import { HEAD_BYTES, isCredential, isPublic } from './credentials';
 
 const BLOCK_BYTES = 512;
 /** The largest number in a ustar header. */
@@ -12,8 +13,13 @@ const encoder = new TextEncoder();
 /** Files by their path within the folder. */
 export type Files = Map<string, File>;
 
-/** Returns the files to send, and the outermost paths that are left out. */
-async function select(files: Files, ignoreFiles: string[]): Promise<{ sent: Files; ignored: string[] }> {
+interface Selected {
+  sent: Files;
+  /** The outermost paths that are left out. */
+  ignored: string[];
+}
+
+async function select(files: Files, ignoreFiles: string[]): Promise<Selected> {
   const rules = new Map<string, Ignore>();
   for (const [path, file] of files) {
     if (ignoreFiles.includes(file.name)) rules.set(path, ignore({ ignoreCase: false }).add(await file.text()));
@@ -52,6 +58,35 @@ async function select(files: Files, ignoreFiles: string[]): Promise<{ sent: File
   return { sent, ignored: [...verdicts].flatMap(([path, ignored]) => (ignored ? [path] : [])) };
 }
 
+/** The `!` lines of each `.causewayignore`, by its folder. One that matches everything, such as `!src/**`, names nothing. */
+async function namingLines(files: Files): Promise<Map<string, Ignore>> {
+  const byFolder = new Map<string, Ignore>();
+  for (const [path, file] of files) {
+    if (file.name !== '.causewayignore') continue;
+    const lines = (await file.text()).split(/[\r\n]/).filter((line) => /^!(?!(.*\/)?\*+\/?\s*$)/.test(line));
+    byFolder.set(path.slice(0, -file.name.length), ignore({ ignoreCase: false, allowRelativePaths: true }).add(lines));
+  }
+  return byFolder;
+}
+
+/**
+ * Which of the credentials `found` are left out. One is sent if it is named, or in a named folder that has only
+ * credentials and their public parts. With `isNamed`, the chosen folder counts as named.
+ */
+async function withheld(all: Files, sent: Files, found: Set<string>, isNamed: boolean): Promise<string[]> {
+  const lines = [...(await namingLines(all))];
+  const isInLine = (path: string): boolean =>
+    lines.some(([top, rules]) => path !== top && path.startsWith(top) && rules.test(path.slice(top.length)).unignored);
+  const hasOnlyKeys = (folder: string): boolean =>
+    [...sent].every(([path, file]) => !path.startsWith(folder) || found.has(path) || isPublic(file));
+  if (isNamed && hasOnlyKeys('')) return [];
+
+  return [...found].filter((path) => {
+    const folders = [...path.matchAll(/\//g)].map(({ index }) => path.slice(0, index + 1));
+    return !isInLine(path) && !folders.some((folder) => isInLine(folder) && hasOnlyKeys(folder));
+  });
+}
+
 function header(name: string, type: '0' | 'x', size: number, mode = 0o644, modifiedS = 0): BlobPart {
   const block = new Uint8Array(BLOCK_BYTES);
   const write = (at: number, text: string): void => block.set(encoder.encode(text).subarray(0, 100), at);
@@ -80,9 +115,9 @@ function paxRecord(key: string, value: string | number): string {
   return `${length + `${length + `${length}`.length}`.length}${rest}`;
 }
 
-async function entry(path: string, file: File): Promise<BlobPart[]> {
+function entry(path: string, file: File, head: Uint8Array): BlobPart[] {
   // A browser does not reveal modes.
-  const start = await file.slice(0, 4).text();
+  const start = String.fromCharCode(...head.subarray(0, 4));
   const mode = start.startsWith('#!') || start === '\x7fELF' ? 0o755 : 0o644;
   const plain = [header(path, '0', file.size, mode, Math.floor(file.lastModified / 1000)), file, padding(file.size)];
   if (encoder.encode(path).length <= 100 && file.size <= OCTAL_MAX) return plain;
@@ -90,12 +125,16 @@ async function entry(path: string, file: File): Promise<BlobPart[]> {
   return [header('pax', 'x', records.length), records, padding(records.length), ...plain];
 }
 
-export interface Packed {
+export interface LeftOut {
+  ignored: string[];
+  credentials: string[];
+}
+
+export interface Packed extends LeftOut {
   archive: Blob;
   /** The number of files in it. */
   count: number;
   paths: string[];
-  ignored: string[];
 }
 
 export function byPath(chosen: File[]): Files {
@@ -104,12 +143,20 @@ export function byPath(chosen: File[]): Files {
 }
 
 /** The archive refers to the files, so they are not held in memory. */
-async function pack({ sent, ignored }: { sent: Files; ignored: string[] }): Promise<Packed> {
-  const parts: BlobPart[] = [];
-  for (const [path, file] of sent) parts.push(...(await entry(path, file)));
+async function pack(all: Files, { sent, ignored }: Selected, isNamed: boolean): Promise<Packed> {
+  const entries = new Map<string, BlobPart[]>();
+  const found = new Set<string>();
+  for (const [path, file] of sent) {
+    const head = new Uint8Array(await file.slice(0, HEAD_BYTES).arrayBuffer());
+    entries.set(path, entry(path, file, head));
+    if (await isCredential(file, head)) found.add(path);
+  }
 
-  const archive = new Blob([...parts, new Uint8Array(2 * BLOCK_BYTES)]);
-  return { archive, count: sent.size, paths: [...sent.keys()], ignored };
+  const credentials = await withheld(all, sent, found, isNamed);
+  for (const path of credentials) entries.delete(path);
+
+  const archive = new Blob([...[...entries.values()].flat(), new Uint8Array(2 * BLOCK_BYTES)]);
+  return { archive, count: entries.size, paths: [...entries.keys()], ignored, credentials };
 }
 
 /** Ignore files have no effect on a data folder of which they would leave nothing. */
@@ -117,10 +164,11 @@ export async function packFolder(chosen: File[], isData: boolean): Promise<Packe
   const files = byPath(chosen);
   const selected = await select(files, IGNORE_FILES);
   const isEmptied = [...selected.sent.values()].every(({ name }) => name.startsWith('.'));
-  return pack(isData && isEmptied ? await select(files, []) : selected);
+  return pack(files, isData && isEmptied ? await select(files, []) : selected, isData);
 }
 
 /** What Git ignores in a dataset is usually the data itself, as with DVC, so only `.causewayignore` applies. */
 export async function packDataset(chosen: File[]): Promise<Packed> {
-  return pack(await select(byPath(chosen), ['.causewayignore']));
+  const files = byPath(chosen);
+  return pack(files, await select(files, ['.causewayignore']), true);
 }

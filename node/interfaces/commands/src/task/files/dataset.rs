@@ -6,7 +6,7 @@ use super::partial::{Download, download};
 use super::reuse::LocalFiles;
 use super::upload::Inputs;
 use super::verifier::Verifier;
-use super::{progress, some_of, use_slashes};
+use super::{credentials_warning, progress, some_of, use_slashes};
 use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::Output;
@@ -47,7 +47,7 @@ fn entries_of(source: &Path, follows_links: bool, output: &Output) -> Result<Vec
     if !meta.is_dir() {
         return Err(CliError::usage(format!("{}: not a folder or a file", source.display())));
     }
-    let selection = Selection { folder: source, pattern: None, base: source, replaced: &[], is_named: true };
+    let selection = Selection::named(source);
     let listing = list_dataset(&selection, follows_links, ENTRIES_MAX).map_err(refused)?;
     if !listing.followed.is_empty() {
         output.say(format!("links are sent with their targets' contents: {}", some_of(&listing.followed)));
@@ -63,6 +63,10 @@ fn entries_of(source: &Path, follows_links: bool, output: &Output) -> Result<Vec
     }
     if !listing.scan.ignored.is_empty() {
         output.say(format!("to send an ignored file, add `!NAME` to {IGNORE_FILE}"));
+    }
+    if !listing.scan.credentials.is_empty() {
+        let remedy = format!("add `!NAME` to {IGNORE_FILE} in the folder");
+        output.warn_always(&credentials_warning(&listing.scan.credentials, &remedy));
     }
     Ok(listing.scan.entries)
 }

@@ -98,7 +98,7 @@ pub(super) fn add_inputs(
 
 /// The files that the `workdir` sends. If it cannot be listed, reading it reports that.
 fn code_in(workdir: &Path, current: &Path, replaced: &[PathBuf], follows_links: bool) -> BTreeSet<PathBuf> {
-    let selection = Selection { folder: workdir, pattern: None, base: current, replaced, is_named: false };
+    let selection = Selection { base: current, replaced, is_named: false, ..Selection::named(workdir) };
     let entries = list(&selection, follows_links).map(|listing| listing.scan.entries).unwrap_or_default();
 
     let files = entries.into_iter().filter(|entry| !matches!(entry.kind, EntryKind::Folder));

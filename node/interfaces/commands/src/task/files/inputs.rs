@@ -4,7 +4,7 @@
 use super::list_names::{list_names, renamed_manifest};
 use super::saved::{EarlierFiles, SavedState};
 use super::upload::Inputs;
-use super::{progress, some_of, use_slashes};
+use super::{credentials_warning, progress, some_of, use_slashes};
 use crate::exit::CliError;
 use crate::output::Output;
 use adapter_files::archive::ArchiveError;
@@ -20,7 +20,7 @@ use indicatif::ProgressBar;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 /// Names that are commonly ignored, and so are left out of the warning about ignored files.
 const USUALLY_IGNORED: [&str; 12] = [
@@ -72,6 +72,8 @@ struct Reader<'a> {
     index: FileIndex,
     links: LinkArgs,
     earlier: EarlierFiles,
+    /// The paths in the run's folder that the command may name.
+    arguments: Vec<PathBuf>,
 }
 
 /// Hashes the local inputs of `spec` and fills in their digests and sizes. Nothing is sent. Paths are relative to the
@@ -90,7 +92,8 @@ pub(crate) fn read_inputs(
     let (is_stdin_used, pipes, inputs) = (is_stdin(document), BTreeMap::new(), Inputs::default());
     let earlier = EarlierFiles::of(spec, saved);
     let index = FileIndex::default();
-    let mut reader = Reader { output, base, is_stdin_used, pipes, bar, inputs, index, links, earlier };
+    let arguments = paths_in_command(spec);
+    let mut reader = Reader { output, base, is_stdin_used, pipes, bar, inputs, index, links, earlier, arguments };
     let source = reader.locate(spec.job.workdir.as_deref().unwrap_or_default());
     reader.index.set_source(&source);
     let layout = super::environment::add_inputs(spec, links.follow_links, |from| reader.locate(from))?;
@@ -117,7 +120,11 @@ pub(crate) fn read_inputs(
         reader.inputs.files.push(part);
     }
     let read = folders.iter().map(|folder| reader.folder(folder, &replaced(folder, &folders, spec)));
-    let read: Vec<FolderInput> = read.collect::<Result<_, _>>()?;
+    let (read, credentials): (Vec<FolderInput>, Vec<Vec<PathBuf>>) = read.collect::<Result<_, _>>()?;
+    for (folder, credentials) in folders.iter().zip(credentials) {
+        reader.warn_of_credentials(folder, credentials);
+    }
+
     spec.job.folders.splice(0..0, read);
     let count = spec.inputs.len() + spec.job.folders.len() + spec.job.downloads.len() + spec.job.task_inputs.len();
     // A task without folders must still run in regions that support none.
@@ -125,6 +132,17 @@ pub(crate) fn read_inputs(
         reader.inputs.set_index(spec, reader.index.to_bytes());
     }
     Ok(reader.inputs)
+}
+
+/// The command's arguments, and the values in those like `--key=a.pem`, as paths. A script is not searched: it may
+/// mention a file in order to avoid it.
+fn paths_in_command(spec: &TaskDocument) -> Vec<PathBuf> {
+    let of_variants = spec.variants.iter().flat_map(|variant| &variant.command);
+    let words = spec.command.iter().chain(of_variants).chain(spec.job.args.iter().flatten());
+    let values = words.map(|word| word.split_once('=').map_or(word.as_str(), |(_, value)| value));
+
+    let paths = values.map(|value| Path::new(value).components().filter(|part| *part != Component::CurDir).collect());
+    paths.collect()
 }
 
 fn is_stdin(path: &str) -> bool {
@@ -271,20 +289,47 @@ impl Reader<'_> {
         Ok((copy, false))
     }
 
-    fn folder(&mut self, folder: &LocalFolder, replaced: &[PathBuf]) -> Result<FolderInput, CliError> {
+    /// The paths that the command names below the folder `place` of the run, relative to it.
+    fn arguments_in(&self, place: &str) -> Vec<PathBuf> {
+        let top = if place == "." { "" } else { place };
+        let below = self.arguments.iter().filter_map(|path| path.strip_prefix(top).ok());
+        below.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned).collect()
+    }
+
+    /// Names the credentials that were left out of `folder`, unless another input has sent them.
+    fn warn_of_credentials(&self, folder: &LocalFolder, mut credentials: Vec<PathBuf>) {
+        credentials.retain(|path| !self.index.contains(&Path::new(&folder.path).join(path)));
+        if credentials.is_empty() {
+            return;
+        }
+
+        let remedy = format!("name it in `inputs` or with --input, or add `!NAME` to {IGNORE_FILE}");
+        let warning = format!("{}: {}", folder.label, credentials_warning(&credentials, &remedy));
+        self.bar.suspend(|| self.output.warn_always(&warning));
+    }
+
+    /// Also returns the credentials that were left out.
+    fn folder(&mut self, folder: &LocalFolder, replaced: &[PathBuf]) -> Result<(FolderInput, Vec<PathBuf>), CliError> {
         let LocalFolder { label, path, source, pattern, is_named, stated } = folder;
         let base = self.locate("");
-        let selection =
-            Selection { folder: source, pattern: pattern.as_deref(), base: &base, replaced, is_named: *is_named };
+        let arguments = &self.arguments_in(path);
+        let selection = Selection {
+            folder: source,
+            pattern: pattern.as_deref(),
+            base: &base,
+            replaced,
+            is_named: *is_named,
+            arguments,
+        };
         let mut listing = list(&selection, self.links.follow_links).map_err(|error| refused(label, &error))?;
-        let found = &mut listing.scan;
-        use_slashes(&mut found.entries);
+        use_slashes(&mut listing.scan.entries);
         if !*is_named {
-            for warning in self.earlier.apply(&mut found.entries) {
+            for warning in self.earlier.apply(&mut listing) {
                 self.bar.suspend(|| self.output.warn_always(&warning));
             }
         }
 
+        let found = &mut listing.scan;
         let is_replaced = || replaced.iter().any(|path| source.join(path).is_file());
         if pattern.is_some() && found.entries.is_empty() && !is_replaced() {
             return Err(CliError::usage(format!("{label}: nothing in {} matches", source.display())));
@@ -328,7 +373,7 @@ impl Reader<'_> {
         let size_bytes = parts.iter().map(|part| part.size_bytes).sum::<u64>() + manifest.size_bytes;
         let input = FolderInput { path: path.clone(), digest: manifest.digest, size_bytes };
         self.inputs.parts.extend(parts.into_iter().chain([manifest]));
-        Ok(input)
+        Ok((input, listing.scan.credentials))
     }
 }
 

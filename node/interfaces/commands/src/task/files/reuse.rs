@@ -98,7 +98,7 @@ fn entries_at(path: &Path, size_bytes: u64) -> Vec<Entry> {
         }
         Ok(_) => {
             let replaced = [FOLDER.into()];
-            let selection = Selection { folder: path, pattern: None, base: path, replaced: &replaced, is_named: true };
+            let selection = Selection { replaced: &replaced, ..Selection::named(path) };
             let listing = list_dataset(&selection, false, bytes_max / ENTRY_BYTES);
             listing.map(|listing| listing.scan.entries).unwrap_or_default()
         }

@@ -3,7 +3,7 @@
 //! A program that finds them may skip its training and return the earlier model.
 
 use super::some_of;
-use adapter_files::folder::{Entry, EntryKind};
+use adapter_files::folder::{Entry, EntryKind, Listing};
 use cpi::task::TaskDocument;
 use std::path::{Path, PathBuf};
 
@@ -37,12 +37,12 @@ impl EarlierFiles {
     }
 
     /// Removes the entries that are not to be sent, and returns the warnings for the user.
-    pub fn apply(&self, entries: &mut Vec<Entry>) -> Vec<String> {
+    pub fn apply(&self, listing: &mut Listing) -> Vec<String> {
         let mut warnings = Vec::new();
 
         for place in &self.checkpoints {
             let is_saved = |entry: &Entry| entry.path.starts_with(place) && !is_placeholder(entry, place);
-            let files = files_among(entries, is_saved);
+            let files = files_among(&listing.scan.entries, is_saved);
             if files.is_empty() {
                 continue;
             }
@@ -50,7 +50,7 @@ impl EarlierFiles {
             let files = some_of(&files);
             let place = place.display();
             if self.saved == SavedState::LeaveOut {
-                entries.retain(|entry| !is_saved(entry));
+                listing.retain(|entry| !is_saved(entry));
                 warnings
                     .push(format!("the local checkpoint is not sent: {files}; to start from it, add --input {place}"));
             } else {
@@ -66,7 +66,7 @@ impl EarlierFiles {
             self.outputs.iter().any(|place| entry.path != *place && is_inside(place))
         };
 
-        let files = files_among(entries, |entry| is_output(entry) && !is_checkpoint(entry));
+        let files = files_among(&listing.scan.entries, |entry| is_output(entry) && !is_checkpoint(entry));
         if !files.is_empty() {
             warnings.push(format!(
                 "the run starts with local files in its outputs: {}; to start fresh, list them in .causewayignore",
@@ -107,10 +107,10 @@ mod tests {
         let earlier = EarlierFiles::of(&serde_json::from_value(task).unwrap(), saved);
 
         let folder = workdir.path();
-        let selection = Selection { folder, pattern: None, base: folder, replaced: &[], is_named: false };
-        let mut entries = list(&selection, false).unwrap().scan.entries;
-        let warnings = earlier.apply(&mut entries).join("\n");
-        (files_among(&entries, |_| true), warnings)
+        let selection = Selection { is_named: false, ..Selection::named(folder) };
+        let mut listing = list(&selection, false).unwrap();
+        let warnings = earlier.apply(&mut listing).join("\n");
+        (files_among(&listing.scan.entries, |_| true), warnings)
     }
 
     #[test]
