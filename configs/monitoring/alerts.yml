@@ -145,6 +145,13 @@ groups:
           severity: warning
         annotations:
           summary: "The region has no current backup ({{ $labels.kind }}). See `causeway doctor`."
+      - alert: CausewayBackupUnencrypted
+        expr: causeway_faults{kind="backup_unencrypted"} > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Scheduled backups are readable, with the region's keys. See `causeway doctor`."
       - alert: CausewayAlertsOpen
         expr: causeway_alerts_open > 0
         for: 15m

@@ -223,6 +223,7 @@ impl Node {
         let first_start = FirstStart::detect(&config.data.dir);
         // If the disk is full, deleting the ballast frees the space needed to start.
         ballast.look();
+        let is_paired = paired.is_some();
         let (folder, standby) = match paired {
             Some(paired) => paired,
             None => open_folder(config)?,
@@ -234,6 +235,11 @@ impl Node {
         let config = loaded.with_kept_defaults()?.config;
         if config != loaded.config {
             tracing::info!(file = %config.kept_defaults_file().display(), "keeping the defaults of an earlier release");
+        }
+
+        // A takeover must not fail for this. The schedule then raises an alert.
+        if !is_paired {
+            node_backup::check_schedule(&config.backup)?;
         }
 
         node_membership::recovery::finish(folder.path()).context("installing the replacement registry")?;
@@ -390,12 +396,13 @@ async fn migrate_records(config: &Config, folder: &Arc<DataFolder>, standby: &St
     let records = config.records_dir();
     let lock = Arc::clone(folder);
     let standby = standby.clone();
+    let configured = node_migrate::Configured { has_unencrypted_schedule: config.backup.lacks_recipient() };
 
     let migrated = node_telemetry::spawn::spawn_blocking(move || {
         // The thread outlives a start that is abandoned.
         let _lock = lock;
         let _no_stream = standby.exclude_streams();
-        node_migrate::migrate(&records, node_api::time::now())
+        node_migrate::migrate(&records, node_api::time::now(), configured)
     });
     migrated.await?.context("migrating the node's records")?;
     Ok(())

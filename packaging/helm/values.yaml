@@ -21,6 +21,7 @@ federation:
   enterprise: ""
 
 # More of node.toml, without [[adapters.plugin]]. The chart sets the region, the addresses, TLS and the data folder.
+# A `backup.dir` needs a `backup.recipient`: see docs/operate/backup.md.
 config: ""
 
 node:

@@ -27,8 +27,18 @@ bookings.share_percent = 100
 identifiers.automatic = false
 "#;
 
+/// Only for a region that has such a schedule, because one that it adds later needs a recipient.
+const UNENCRYPTED_SCHEDULE: &str = "backup.allow_unencrypted = true\n";
+
+/// What the region's configuration has at the time of a migration.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Configured {
+    /// `backup.dir` without `backup.recipient`.
+    pub has_unencrypted_schedule: bool,
+}
+
 /// Writes the defaults that go with `format` next to the folder `records`, durably. Call it before the migration commits.
-pub(crate) fn keep(records: &Path, format: &Format) -> Result<(), MigrateError> {
+pub(crate) fn keep(records: &Path, format: &Format, configured: Configured) -> Result<(), MigrateError> {
     let path = records.with_file_name(KEPT_DEFAULTS);
     if format.number > Format::UNMARKED.number || path.exists() {
         return Ok(());
@@ -39,6 +49,9 @@ pub(crate) fn keep(records: &Path, format: &Format) -> Result<(), MigrateError> 
     let write = || {
         let mut file = File::create(&partial)?;
         file.write_all(UP_TO_0_5.as_bytes())?;
+        if configured.has_unencrypted_schedule {
+            file.write_all(UNENCRYPTED_SCHEDULE.as_bytes())?;
+        }
         file.sync_all()?;
 
         fs::rename(&partial, &path)?;

@@ -10,7 +10,7 @@
 //! work folder, and the format of `records` then says whether the work must be repeated.
 
 use crate::check::check;
-use crate::defaults;
+use crate::defaults::{self, Configured};
 use crate::deposit::convert_baseline;
 use crate::error::{MigrateError, cannot};
 use crate::history::{LAST, Migration};
@@ -37,8 +37,8 @@ pub struct Migrated {
 /// Brings the records in the folder `records` to the current format. Returns `None` if they have it, or do not exist.
 ///
 /// The data folder must be locked, and the records closed. It reads every row, and blocks for that long.
-pub fn migrate(records: &Path, now: Timestamp) -> Result<Option<Migrated>, MigrateError> {
-    Migrator { steps: STEPS, exchange, reached: &|_| {} }.run(records, now)
+pub fn migrate(records: &Path, now: Timestamp, configured: Configured) -> Result<Option<Migrated>, MigrateError> {
+    Migrator { steps: STEPS, configured, exchange, reached: &|_| {} }.run(records, now)
 }
 
 /// Refuses records of a later format, and otherwise clears up after an interrupted migration. Call it as soon as the data
@@ -68,6 +68,7 @@ pub(crate) enum Stage {
 /// A migration, with the parts that tests replace.
 pub(crate) struct Migrator<'a> {
     pub steps: &'a [Step],
+    pub configured: Configured,
     pub exchange: fn(&Path, &Path) -> io::Result<()>,
     pub reached: &'a dyn Fn(Stage),
 }
@@ -81,7 +82,7 @@ impl Migrator<'_> {
         let folders = Folders::of(records);
         let result = self.convert(&folders, &format, now).and_then(|migrated| {
             if migrated.rows > 0 {
-                defaults::keep(records, &format)?;
+                defaults::keep(records, &format, self.configured)?;
             }
             self.swap(&folders).map(|()| migrated)
         });

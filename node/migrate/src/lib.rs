@@ -25,6 +25,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
+pub use defaults::Configured;
 pub use deposit::{BASELINE, DepositRows, convert_deposit};
 pub use error::MigrateError;
 pub use folder::{Migrated, migrate, recover};

@@ -3,7 +3,9 @@
 use crate::deposit::convert_with;
 use crate::folder::{Migrator, Stage, exchange};
 use crate::steps::Step;
-use crate::{BASELINE, DepositRows, MigrateError, Migrated, Migration, convert_each, last_migration, migrate};
+use crate::{
+    BASELINE, Configured, DepositRows, MigrateError, Migrated, Migration, convert_each, last_migration, migrate,
+};
 use consensus_base::time::Timestamp;
 use consensus_store::{Format, RecordBatch, Records, StoreError};
 use cpi::ids::ContentDigest;
@@ -52,7 +54,7 @@ fn no_exchange(_: &Path, _: &Path) -> io::Result<()> {
 }
 
 fn run(steps: &[Step], records: &Path) -> Result<Option<Migrated>, MigrateError> {
-    Migrator { steps, exchange, reached: &|_| {} }.run(records, NOW)
+    Migrator { steps, configured: Configured::default(), exchange, reached: &|_| {} }.run(records, NOW)
 }
 
 /// A data folder, and its unmarked records after `change`.
@@ -112,7 +114,9 @@ fn crash_images(folder: &Path, exchange: fn(&Path, &Path) -> io::Result<()>) -> 
         images.borrow_mut().push((stage, image));
     };
 
-    Migrator { steps: STEPS, exchange, reached: &reached }.run(&folder.join("records"), NOW).unwrap();
+    Migrator { steps: STEPS, configured: Configured::default(), exchange, reached: &reached }
+        .run(&folder.join("records"), NOW)
+        .unwrap();
     images.into_inner()
 }
 
@@ -137,14 +141,26 @@ fn the_steps_run_in_order_and_only_once() {
 fn new_records_have_no_migration() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("records");
-    assert_eq!(migrate(&path, NOW).unwrap(), None);
+    assert_eq!(migrate(&path, NOW, Configured::default()).unwrap(), None);
     assert!(!path.exists());
 
     // A first start crashed before it had marked them.
     drop(Records::open_in(&path, &Format::UNMARKED).unwrap());
-    migrate(&path, NOW).unwrap();
+    migrate(&path, NOW, Configured::default()).unwrap();
     assert_eq!(last_migration(&Records::open(&path).unwrap()).unwrap(), None);
     assert_eq!(names_in(folder.path()), ["records"]);
+}
+
+#[test]
+fn only_a_region_with_an_unencrypted_schedule_may_continue_one() {
+    for has_unencrypted_schedule in [false, true] {
+        let (folder, path) = old_folder(|_| {});
+        let configured = Configured { has_unencrypted_schedule };
+        Migrator { steps: STEPS, configured, exchange, reached: &|_| {} }.run(&path, NOW).unwrap();
+
+        let kept = fs::read_to_string(folder.path().join(KEPT_DEFAULTS)).unwrap();
+        assert_eq!(kept.contains("\nbackup.allow_unencrypted = true\n"), has_unencrypted_schedule);
+    }
 }
 
 #[test]

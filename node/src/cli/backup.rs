@@ -1,22 +1,23 @@
 //! `causeway backup` and `causeway restore`. See `docs/operate/backup.md`.
 
+use super::backup_key;
 use super::daemon::folder;
 use super::registry::state_in;
 use anyhow::Context as _;
 use clap::Args;
 use node_api::node_file::NodeFile;
 use node_backup::{
-    Backup, BackupError, CheckpointView, Contents, LastBackup, Manifest, RestoreOptions, Selection, Sources, Summary,
-    create_file, has_engine,
+    Backup, BackupError, CheckpointView, Contents, Encryption, Identities, Input, LastBackup, Manifest, RestoreOptions,
+    Selection, Sources, Summary, create_file, has_engine, is_encrypted,
 };
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
 use node_cli::{Context, Reply};
-use node_config::{BackupArtifacts, Config, ConfigInput};
+use node_config::{BackupArtifacts, BackupSection, Config, ConfigInput};
 use node_storage::folder::DataFolder;
 use serde_json::{Value, json};
 use std::fs::File;
-use std::io::{BufReader, BufWriter, IsTerminal as _, Read, Write as _};
+use std::io::{BufWriter, IsTerminal as _, Read, Write as _};
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -36,12 +37,22 @@ const COLUMNS: &[Column] = &[
 /// Arguments of `backup`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  causeway backup /backup/shenzhen.tar\n  \
-    causeway backup /backup/shenzhen.tar --config /etc/causeway/node.toml\n\n\
+    causeway backup /backup/shenzhen.tar --config /etc/causeway/node.toml\n  \
+    causeway backup --new-key --config /etc/causeway/node.toml\n\n\
     It takes the region's records, and the datasets, tasks' files and volumes that have no other copy. If those do not\n\
-    fit, it writes the rest to NAME.incomplete.tar, and exits with 1. The file contains the node's private keys. Keep it secret.")]
+    fit, it writes the rest to NAME.incomplete.tar, and exits with 1. The file contains the node's private keys,\n\
+    and is encrypted only in `backup.dir`. Keep it secret.")]
 pub struct BackupArgs {
     /// The file to write, or `-` for standard output. An earlier backup there is replaced once the new one is complete.
-    file: PathBuf,
+    #[arg(required_unless_present = "new_key")]
+    file: Option<PathBuf>,
+    /// Makes a key for scheduled backups, instead of a backup. It gives you the secret key, on the terminal or on standard
+    /// output, and writes the public one to --config as `backup.recipient`.
+    #[arg(long, conflicts_with_all = ["file", "artifacts", "no_artifacts", "set"])]
+    pub(super) new_key: bool,
+    /// Lets --new-key replace a recipient without asking.
+    #[arg(long, conflicts_with = "file")]
+    pub(super) yes: bool,
     /// Also takes the checkpoints of running tasks, caches, and the datasets that another region has too.
     #[arg(long)]
     artifacts: bool,
@@ -51,7 +62,7 @@ pub struct BackupArgs {
     no_artifacts: bool,
     /// The node's configuration file, which is saved as it is. Needed if the node is stopped.
     #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
+    pub(super) config: Option<PathBuf>,
     /// Overrides a value from the file or environment; may be repeated.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE", requires = "config")]
     set: Vec<String>,
@@ -70,6 +81,7 @@ impl BackupArgs {
 /// Arguments of `restore`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  causeway restore /backup/shenzhen.tar --config /etc/causeway/node.toml\n  \
+    causeway restore /backup/shenzhen-20270106T060000Z.tar.age --identity key.txt --config /etc/causeway/node.toml\n  \
     causeway restore /backup/shenzhen.tar --check\n  causeway restore /backup/shenzhen.tar --drill\n\n\
     Before a real restore, make sure that the original node cannot run again. A drill is safe while it runs.")]
 pub struct RestoreArgs {
@@ -83,9 +95,13 @@ pub struct RestoreArgs {
     /// Overrides a value from the file or environment; may be repeated.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     pub(super) set: Vec<String>,
+    /// The file with the secret key of an encrypted backup, or `-` for standard input. Without it, a terminal is asked
+    /// for the key. On the node's machine, --check and --drill can use the node's own.
+    #[arg(long, value_name = "FILE", conflicts_with = "status")]
+    pub(super) identity: Option<PathBuf>,
     /// Only verifies the backup and shows what it holds.
     #[arg(long)]
-    check: bool,
+    pub(super) check: bool,
     /// Proves that the backup works: restores it into a scratch folder, reads all its data, and reports. It changes
     /// nothing, and only reads from the storage engine. Exits with 1 if anything is lost or unavailable.
     #[arg(long, conflicts_with_all = ["check", "status", "rewind"])]
@@ -110,6 +126,11 @@ pub(super) fn failed(error: BackupError) -> CliError {
         BackupError::Folder(error) => return folder(error),
         BackupError::Occupied(_) | BackupError::OtherRegion { .. } => Exit::Conflict,
         BackupError::NotABackup => Exit::Usage,
+        BackupError::Encrypted | BackupError::WrongIdentity => {
+            let hint = "pass --identity FILE with the secret key of `backup.recipient`: the line AGE-SECRET-KEY-PQ-1... that \
+                        `causeway setup` or `causeway backup --new-key` gave you";
+            return CliError::Usage { message: error.to_string(), hint: Some(hint.to_owned()) };
+        }
         BackupError::SharedFile { .. } => {
             let message = format!(
                 "{}. A scheduled backup needs the folder REGION.chunks next to it; --allow-missing restores the rest",
@@ -132,12 +153,12 @@ pub(super) fn open_input(file: &Path) -> Result<Box<dyn Read>, CliError> {
     }
 
     let opened = File::open(file).map_err(|error| CliError::NotFound(format!("{}: {error}", file.display())))?;
-    Ok(Box::new(BufReader::new(opened)))
+    Ok(Box::new(opened))
 }
 
 /// Reads the beginning of a backup.
-pub(super) fn open<R: Read>(input: R, file: &Path) -> Result<Backup<R>, CliError> {
-    let backup = Backup::open(input).map_err(failed)?;
+pub(super) fn open<R: Read>(input: R, file: &Path, identities: &Identities) -> Result<Backup<Input<R>>, CliError> {
+    let backup = identities.open(input).and_then(Backup::open).map_err(failed)?;
     Ok(if is_standard_stream(file) { backup } else { backup.stored_at(file) })
 }
 
@@ -147,7 +168,7 @@ fn warn_of_missing(contents: &Contents, context: &Context) {
     }
 }
 
-fn parent_of(file: &Path) -> &Path {
+pub(super) fn parent_of(file: &Path) -> &Path {
     file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
@@ -159,25 +180,30 @@ fn row(file: &Path, manifest: &Manifest) -> Value {
 
 /// Backs up a running or stopped node.
 pub async fn backup(arguments: BackupArgs, context: &Context) -> Result<Exit, CliError> {
-    check_target(&arguments.file)?;
+    let target = arguments.file.as_deref().ok_or_else(|| CliError::usage("name the file to write"))?;
+    check_target(target)?;
     let summary = match &arguments.config {
-        None => online(&arguments, context).await?,
+        None => online(&arguments, target, context).await?,
         Some(file) => {
             let config = node_config::load(Some(file), &arguments.set)?.config;
             if NodeFile::read(&config.node_file()).is_ok_and(|node| node.is_alive()) {
-                online(&arguments, &context.on(&config.data.dir)).await?
+                online(&arguments, target, &context.on(&config.data.dir)).await?
             } else {
-                offline(&arguments, file, &config, context)?
+                offline(&arguments, target, file, &config, context)?
             }
         }
     };
-    let file = summary.file.as_ref().unwrap_or(&arguments.file);
+    let file = summary.file.as_deref().unwrap_or(target);
     let mut row = row(file, &summary.manifest);
     (row["files"], row["size_bytes"]) = (json!(summary.files), json!(summary.bytes));
-    if !is_standard_stream(&arguments.file) {
+    if !is_standard_stream(target) {
         context.output.one(&row, COLUMNS, "file")?;
     }
-    context.output.say("the backup contains this node's private keys: keep it secret, and off this machine");
+    context.output.say(if summary.file.as_deref().is_some_and(is_encrypted) {
+        "the backup is in `backup.dir`, so it is encrypted: a restore needs the secret key of `backup.recipient`"
+    } else {
+        "the backup contains this node's private keys: keep it secret, and off this machine"
+    });
 
     let Some(gap) = summary.contents.gaps.first() else {
         warn_of_missing(&summary.contents, context);
@@ -198,21 +224,37 @@ fn check_target(file: &Path) -> Result<(), CliError> {
         return if std::io::stdout().is_terminal() { Err(refused()) } else { Ok(()) };
     }
     let Ok(metadata) = file.metadata() else { return Ok(()) };
-    if metadata.is_file() && (metadata.len() == 0 || File::open(file).is_ok_and(|old| Backup::open(old).is_ok())) {
+
+    // An encrypted file is checked once the node's keys are known.
+    let is_backup = || is_encrypted(file) || File::open(file).is_ok_and(|old| Backup::open(old).is_ok());
+    if metadata.is_file() && (metadata.len() == 0 || is_backup()) {
         return Ok(());
     }
-    let message = format!("{} exists and is not a backup: name a new file, or `-` for standard output", file.display());
-    Err(CliError::Failed { message, exit: Exit::Conflict })
+    Err(in_the_way(file))
 }
 
-async fn online(arguments: &BackupArgs, context: &Context) -> Result<Summary, CliError> {
+fn in_the_way(file: &Path) -> CliError {
+    let message = format!("{} exists and is not a backup: name a new file, or `-` for standard output", file.display());
+    CliError::Failed { message, exit: Exit::Conflict }
+}
+
+/// Nothing in a schedule's folder is readable.
+fn encryption_for(target: &Path, data_dir: &Path, section: &BackupSection) -> Result<Option<Encryption>, CliError> {
+    let folders = parent_of(target).canonicalize().ok().zip(section.dir.canonicalize().ok());
+    if is_standard_stream(target) || !folders.is_some_and(|(folder, scheduled)| folder.starts_with(scheduled)) {
+        return Ok(None);
+    }
+    Encryption::open(data_dir, &section.recipient).map_err(failed)
+}
+
+async fn online(arguments: &BackupArgs, target: &Path, context: &Context) -> Result<Summary, CliError> {
     let elsewhere = |message: String| CliError::Usage {
         message,
         hint: Some("run the command on the node's machine; for a stopped node, add --config FILE".to_owned()),
     };
     let node = match context.target() {
         Err(CliError::NoNode(message)) => return Err(elsewhere(message)),
-        target => target?
+        found => found?
             .node
             .ok_or_else(|| elsewhere("a backup reads the node's files, and that node is not local".into()))?,
     };
@@ -221,6 +263,7 @@ async fn online(arguments: &BackupArgs, context: &Context) -> Result<Summary, Cl
     let effective = ConfigInput { file: Some(checkpoint.join("node.toml")), ..ConfigInput::default() };
     let effective = node_config::load_from(&effective)?.config;
     let sources = Sources {
+        encryption: encryption_for(target, &node.data_dir, &effective.backup)?,
         data_dir: node.data_dir,
         config: arguments.config.clone().unwrap_or_else(|| checkpoint.join("node.toml")),
         records: checkpoint.join("records"),
@@ -236,14 +279,20 @@ async fn online(arguments: &BackupArgs, context: &Context) -> Result<Summary, Cl
     if !checkpoint.starts_with(&sources.data_dir) {
         return Err(elsewhere(format!("the node's checkpoint {} is not in its data folder", checkpoint.display())));
     }
-    let written = write_and_note(&sources, &arguments.file, context);
+    let written = write_and_note(&sources, target, context);
     if let Err(error) = std::fs::remove_dir_all(checkpoint) {
         context.output.say(format!("warning: failed to remove {}: {error}", checkpoint.display()));
     }
     written
 }
 
-fn offline(arguments: &BackupArgs, file: &Path, config: &Config, context: &Context) -> Result<Summary, CliError> {
+fn offline(
+    arguments: &BackupArgs,
+    target: &Path,
+    file: &Path,
+    config: &Config,
+    context: &Context,
+) -> Result<Summary, CliError> {
     if !config.registry_dir().exists() {
         return Err(CliError::NotFound(format!("no node has run on the data folder {}", config.data.dir.display())));
     }
@@ -266,9 +315,10 @@ fn offline(arguments: &BackupArgs, file: &Path, config: &Config, context: &Conte
         free_bytes_min: config.data.free_bytes_min,
         artifacts: arguments.artifacts(),
         selection: Selection::default(),
+        encryption: encryption_for(target, &config.data.dir, &config.backup)?,
         stop: CancellationToken::new(),
     };
-    write_and_note(&sources, &arguments.file, context)
+    write_and_note(&sources, target, context)
 }
 
 fn write_and_note(sources: &Sources, file: &Path, context: &Context) -> Result<Summary, CliError> {
@@ -283,6 +333,9 @@ fn write_and_note(sources: &Sources, file: &Path, context: &Context) -> Result<S
 fn write(sources: &Sources, file: &Path) -> Result<Summary, CliError> {
     if is_standard_stream(file) {
         return node_backup::create(sources, BufWriter::new(std::io::stdout().lock())).map_err(failed);
+    }
+    if is_encrypted(file) && !Identities::of_node(&sources.data_dir).is_ok_and(|own| own.decrypts(file)) {
+        return Err(in_the_way(file));
     }
     let cannot_write = || format!("cannot write {}", file.display());
     let parent = parent_of(file).canonicalize().with_context(cannot_write)?;
@@ -358,7 +411,8 @@ async fn warn_of_lost_datasets(context: &Context) -> Result<(), CliError> {
 /// Restores a backup, or only verifies it.
 pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliError> {
     let file = arguments.file.as_ref().ok_or_else(|| CliError::usage("name the backup to restore"))?;
-    let backup = open(open_input(file)?, file)?;
+    let identities = backup_key::identities(arguments, file, context)?;
+    let backup = open(open_input(file)?, file, &identities)?;
     let mut row = row(file, &backup.manifest);
     let Some(config_file) = arguments.config.as_ref().filter(|_| !arguments.check) else {
         let contents = backup.verify().map_err(failed)?;
@@ -396,6 +450,7 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
         partial.as_file().sync_all().with_context(cannot_write)?;
         partial.persist(config_file).with_context(cannot_write)?;
         context.output.say(format!("wrote the backup's configuration to {}", config_file.display()));
+        backup_key::keep_recipient(&identities, config_file, &config, context);
     }
     if !arguments.set.is_empty() {
         context.output.say(format!(

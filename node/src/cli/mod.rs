@@ -4,6 +4,7 @@
 
 mod audit;
 mod backup;
+mod backup_key;
 mod completion;
 mod daemon;
 mod drill;
@@ -217,6 +218,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Node(arguments) => daemon::node(&arguments),
         Command::Init(arguments) => daemon::init(&arguments, context),
         Command::Member(MemberCommand::Join(arguments)) => daemon::join(&arguments, context),
+        Command::Backup(arguments) if arguments.new_key => backup_key::make(&arguments, context),
         Command::Backup(arguments) => block_on(backup::backup(arguments, context)),
         Command::Restore(arguments) if arguments.status => block_on(backup::status(context)),
         Command::Restore(arguments) if arguments.drill => block_on(drill::run(arguments, context)),

@@ -3365,6 +3365,7 @@ export interface components {
 			is_missing?: boolean;
 			is_old: boolean;
 			is_outdated: boolean;
+			is_unencrypted?: boolean;
 			last?: components["schemas"]["BackupView"] | null;
 			local_volumes?: string[];
 			unsaved_bytes?: number;

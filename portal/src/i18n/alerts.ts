@@ -62,6 +62,7 @@ export const ALERT_KINDS: Record<string, Pair> = {
   row_damaged: ['A stored record is damaged', '存储的记录已损坏'],
   backup_old: ['The newest backup is out of date', '最新备份已过期'],
   backup_failed: ['A backup has failed', '备份失败'],
+  backup_unencrypted: ['Scheduled backups are not encrypted', '定时备份未加密'],
   clock_not_credible: ['The clock is not credible', '时钟不可信'],
   service_down: ['A service has no ready replica', '服务没有就绪的副本'],
   standby_lost: ['The standby is unreachable', '备用节点失联'],
@@ -159,8 +160,9 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   region_lost: '请联系该区域的运维人员；其任务会自动等待或迁移。',
   region_not_upgraded: '请联系该区域的运维人员升级；在此之前已有任务继续运行，但两个区域之间不再传递新任务和结果。',
   row_damaged: '请运行 causeway doctor 查看损坏的记录，检查磁盘，必要时从备份恢复。',
-  backup_old: '请立即备份，或设置 backup.dir 以定时备份。',
+  backup_old: '请立即备份，或设置 backup.dir 和 backup.recipient 以定时备份。',
   backup_failed: '请检查 backup.dir 是否已挂载、可写且有剩余空间。',
+  backup_unencrypted: '请运行 causeway backup --new-key --config FILE 设置 backup.recipient，然后重启节点。',
   clock_not_credible:
     '系统时钟有误时请校正；无误时请运行 causeway clock confirm。在此之前不会清理过期数据，也不会月结。',
   service_down: '请在“服务”页面查看副本的状态和日志。',

@@ -67,6 +67,53 @@ fn a_new_standby_and_a_new_backup_get_the_kept_defaults() {
     assert_eq!(kept_in("restored", &ring), kept);
 }
 
+#[test]
+fn a_released_schedule_goes_on_with_an_alert_until_a_recipient_encrypts_all_its_backups() {
+    let release = Release("fa05151".to_owned());
+    let mut ring =
+        ReleasedRing::unpack(&binary("causeway").unwrap(), &release.file("data.tar.xz"), release.recorded_at());
+
+    let nas = ring.path().join("nas");
+    let released = "beijing-20260101T000000Z.tar";
+    std::fs::create_dir(&nas).unwrap();
+    std::fs::copy(ring.path().join(BACKUP), nas.join(released)).unwrap();
+
+    let config = ring.path().join("conf/beijing.toml");
+    let scheduled = format!("{}\n[backup]\ndir = '{}'\n", std::fs::read_to_string(&config).unwrap(), nas.display());
+    std::fs::write(&config, scheduled).unwrap();
+
+    let count = |extension: &str| {
+        nas.read_dir()
+            .unwrap()
+            .filter(|entry| entry.as_ref().unwrap().path().extension() == Some(extension.as_ref()))
+            .count()
+    };
+    let has_alert = |ring: &ReleasedRing| {
+        ring.fetch(0, "/v1/alerts?state=open&kind=backup_unencrypted").map(|page| page.contains("not encrypted"))
+    };
+
+    ring.start_nodes();
+    ring.wait_until("the schedule goes on", || count("tar") == 2 && has_alert(&ring) == Some(true));
+    let doctor = ring.run(&["--data-dir", "ring/beijing", "doctor"]);
+    assert!(!doctor.status.success() && String::from_utf8_lossy(&doctor.stdout).contains("backup encryption"));
+
+    let key = ring.output(&["backup", "--new-key", "--config", "conf/beijing.toml"]);
+    std::fs::write(ring.path().join("key.txt"), key).unwrap();
+    ring.restart_beijing();
+    ring.wait_until("all backups are encrypted", || count("tar") == 0 && count("age") == 3);
+    ring.wait_until("the alert closes", || has_alert(&ring) == Some(false));
+
+    let released = format!("nas/{released}.age");
+    ring.output(&["restore", &released, "--drill", "--identity", "key.txt"]);
+
+    // The second backup is from before the configuration had a recipient.
+    let mut files = Vec::from_iter(nas.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+    files.sort();
+    let file = files[1].to_str().unwrap();
+    ring.output(&["restore", file, "--identity", "key.txt", "--config", "new.toml", "--set", "data.dir=restored"]);
+    assert!(std::fs::read_to_string(ring.path().join("new.toml")).unwrap().contains("recipient = \"age1pq1"));
+}
+
 /// The recorded pool `hosted` has a price only for its chips.
 #[test]
 fn a_released_pool_with_free_cores_keeps_its_terms_and_gets_an_alert() {

@@ -89,6 +89,15 @@ impl ReleasedRing {
         self.wait_until("all nodes are ready", || (0..3).all(|at| self.fetch(at, "/readyz").is_some()));
     }
 
+    /// Kills Beijing's node, and starts it with its present configuration.
+    pub fn restart_beijing(&mut self) {
+        self.nodes[0].kill().unwrap();
+        self.nodes[0].wait().unwrap();
+        self.start_node(REGIONS[0], &self.node_options(0));
+        self.nodes.swap_remove(0).wait().unwrap();
+        self.wait_until("the node is ready", || self.fetch(0, "/readyz").is_some());
+    }
+
     /// Gives Beijing a new standby, in place of any that the archive had.
     pub fn start_standby(&mut self) {
         let data_dir = self.path().join("ring").join(STANDBY);

@@ -1,8 +1,8 @@
 //! A backup with default settings brings back what has no other copy.
 
-use super::backup::{back_up, lose, restore, start};
+use super::backup::{back_up, lose, start};
 use crate::money::tariffs::{cli, prints};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, files_below, output, shell_task, submit};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, files_below, output, shell_task, submit};
 use serde_json::{Value, json};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -36,16 +36,23 @@ async fn run_with_volume(ring: &Ring, name: &str, script: &str) -> Value {
     ended(&client, task["id"].as_str().unwrap(), WAIT_TIMEOUT).await.unwrap()
 }
 
+/// Writes an identity file, and returns its recipient.
+fn new_key(file: &Path) -> String {
+    let printed = String::from_utf8(causeway(file, &["backup", "--new-key"]).unwrap().stdout).unwrap();
+    std::fs::write(file, &printed).unwrap();
+    printed.lines().find_map(|line| line.strip_prefix("# public key: ")).unwrap().to_owned()
+}
+
 fn backups_in(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::from_iter(folder.read_dir().unwrap().map(|entry| entry.unwrap().path()));
-    files.retain(|file| file.extension().is_some_and(|extension| extension == "tar"));
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "age"));
     files.sort();
     files
 }
 
-async fn lose_and_recover(ring: &mut Ring, file: &Path) {
+async fn lose_and_recover(ring: &mut Ring, arguments: &str) {
     lose(ring, 0);
-    restore(ring, 0, file);
+    prints(ring, 0, &format!("restore {arguments} --config {}", ring.nodes[0].config.display()), 0, "");
     prints(ring, 0, &format!("registry recover --yes --config {}", ring.nodes[0].config.display()), 0, "");
     start(ring, 0).await;
 }
@@ -55,7 +62,9 @@ async fn scheduled_backups_share_a_dataset_a_result_and_a_volume_and_bring_them_
     let mount = tempfile::tempdir().unwrap();
     let folder = mount.path().join("backups");
     std::fs::create_dir(&folder).unwrap();
-    let extra = format!("[backup]\ndir = '{}'\nevery_s = 2\nkeep = 3\n", folder.display());
+    let identity = mount.path().join("key.txt");
+    let recipient = new_key(&identity);
+    let extra = format!("[backup]\ndir = '{}'\nrecipient = '{recipient}'\nevery_s = 2\nkeep = 3\n", folder.display());
     let mut ring = Ring::start(RingOptions { nodes: 1, extra, ..RingOptions::default() }).await.unwrap();
 
     let corpus = put_dataset(&ring, "corpus", "");
@@ -69,7 +78,19 @@ async fn scheduled_backups_share_a_dataset_a_result_and_a_volume_and_bring_them_
     let status = ring.wait_for(0, "/v1/backups", |status| status["unsaved_files"] == 0).await;
     assert_eq!(status["last"]["volumes"], status["local_volumes"], "{status}");
 
+    // A backup that is written there by hand is encrypted too, and can be replaced.
+    let manual = folder.join("manual.tar");
+    for _ in 0..2 {
+        prints(&ring, 0, &format!("backup {} --no-artifacts", manual.display()), 0, "it is encrypted");
+    }
+
     ring.nodes[0].stop().await.unwrap();
+    let signing_key = std::fs::read(ring.nodes[0].data_dir.join("keys/signing.key")).unwrap();
+    for file in files_below(&folder).into_iter().filter(|file| !file.starts_with(folder.join("r0.chunks"))) {
+        let bytes = std::fs::read(&file).unwrap();
+        assert!(!bytes.windows(signing_key.len()).any(|part| part == signing_key), "{}", file.display());
+    }
+
     let size = |file: PathBuf| file.metadata().unwrap().len();
     let shared_bytes: u64 = files_below(&folder.join("r0.chunks")).into_iter().map(size).sum();
     assert!((DATASET_BYTES..DATASET_BYTES * 5 / 4).contains(&shared_bytes), "{shared_bytes}");
@@ -78,14 +99,23 @@ async fn scheduled_backups_share_a_dataset_a_result_and_a_volume_and_bring_them_
     let moved = mount.path().join("moved");
     std::fs::rename(&folder, &moved).unwrap();
     let newest = backups_in(&moved).pop().unwrap();
-    prints(&ring, 0, &format!("restore {} --drill", newest.display()), 0, "passed");
+    prints(&ring, 0, &format!("restore {} --drill", newest.display()), 0, "the node's own key");
+
+    let with_key = format!("{} --identity {}", newest.display(), identity.display());
+    prints(&ring, 0, &format!("restore {with_key} --drill"), 0, "passed");
+
+    let other = mount.path().join("other.txt");
+    new_key(&other);
+    let restore = format!("restore {} --config {}", newest.display(), mount.path().join("new.toml").display());
+    prints(&ring, 0, &restore, 2, "pass --identity FILE");
+    prints(&ring, 0, &format!("{restore} --identity {}", other.display()), 2, "encrypted to another key");
 
     let alone = mount.path().join("alone.tar");
     std::fs::copy(&newest, &alone).unwrap();
     prints(&ring, 0, &format!("restore {} --check", alone.display()), 1, "--allow-missing");
 
     start(&mut ring, 0).await;
-    lose_and_recover(&mut ring, &newest).await;
+    lose_and_recover(&mut ring, &with_key).await;
     assert_dataset(&ring, "corpus", &corpus).await;
     assert_eq!(output(&ring.client(0).unwrap(), &task, "out").await.unwrap(), b"weights\n");
 
@@ -134,7 +164,7 @@ async fn a_dataset_is_left_out_only_while_a_connected_region_has_a_copy() {
     assert!((DATASET_BYTES..2 * DATASET_BYTES).contains(&file.metadata().unwrap().len()));
     prints(&ring, 0, &format!("restore {} --drill", file.display()), 0, "elsewhere");
 
-    lose_and_recover(&mut ring, &file).await;
+    lose_and_recover(&mut ring, &file.display().to_string()).await;
     assert_dataset(&ring, "single", &single).await;
     assert_dataset(&ring, "copied", &copied).await;
 }

@@ -188,11 +188,67 @@ fn setup_asks_on_a_terminal_until_an_answer_is_valid() {
     let machine = Machine::new();
     let terminal = nix::pty::openpty(None, None).unwrap();
     let mut keyboard = std::fs::File::from(terminal.master);
-    keyboard.write_all(b"found\nNot Valid\nlyon\nAtlantis\nLyon\nno\n").unwrap();
+    keyboard.write_all(b"found\nNot Valid\nlyon\nAtlantis\nLyon\nno\nunmounted\n\n").unwrap();
     let output = machine.command(&machine.setup("")).stdin(terminal.slave).output().unwrap();
     let shown = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && shown.contains("no city \"Atlantis\""), "{shown}");
     assert!(machine.read("node.toml").contains("name = \"lyon\"\ncity = \"UFRLIO\""));
+    assert!(shown.contains("there is no folder") && !machine.read("node.toml").contains("[backup]"), "{shown}");
+}
+
+#[test]
+fn setup_schedules_backups_only_once_the_operator_has_their_key() {
+    let machine = Machine::new();
+    std::fs::create_dir(machine.path("nas")).unwrap();
+    let setup = machine.setup("--found --name lyon --city Lyon --backup-dir nas");
+    assert!(machine.expect(2, &setup, "").contains("--print-backup-key"));
+
+    let log = std::fs::File::create(machine.path("setup.log")).unwrap();
+    let logged = machine.command(&format!("{setup} --print-backup-key")).stdout(log).output().unwrap();
+    assert!(!logged.status.success() && machine.read("setup.log").is_empty() && !machine.path("node.toml").exists());
+
+    let terminal = nix::pty::openpty(None, None).unwrap();
+    let mut keyboard = std::fs::File::from(terminal.master);
+    let mut screen = BufReader::new(keyboard.try_clone().unwrap()).lines().map(Result::unwrap);
+    let mut command = machine.command(&setup);
+    let child = command.stdin(terminal.slave).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    drop(command);
+
+    // The key's line ends with the echo of Enter, or with the next message.
+    screen.find(|line| line.contains("password manager")).unwrap();
+    keyboard.write_all(b"\nanother key\n").unwrap();
+    let shown = screen.find_map(|line| Some(line[line.find("AGE-SECRET-KEY-PQ-1")?..].to_owned())).unwrap();
+    let secret = &shown[..77];
+    keyboard.write_all(format!("\n{secret}\n").as_bytes()).unwrap();
+
+    let output = child.wait_with_output().unwrap();
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success() && printed.matches("Paste the key").count() == 2, "{printed}");
+    assert!(!printed.contains(secret));
+
+    machine.expect(0, &machine.setup("--start"), "");
+    let names =
+        || machine.path("nas").read_dir().unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let deadline = std::time::Instant::now() + WAIT_TIMEOUT;
+    let backup = loop {
+        if let Some(name) = names().find(|name| name.ends_with(".tar.age")) {
+            break name;
+        }
+        assert!(std::time::Instant::now() < deadline, "{}", machine.read("data/node.log"));
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    };
+    machine.expect(0, &format!("restore nas/{backup} --check --identity -"), secret);
+
+    let has_secret = |file: &PathBuf| std::fs::read(file).is_ok_and(|it| String::from_utf8_lossy(&it).contains(secret));
+    assert_eq!(e2e::ring::files_below(machine.folder.path()).into_iter().find(has_secret), None);
+}
+
+#[test]
+fn a_new_schedule_without_a_recipient_is_refused() {
+    let machine = Machine::new();
+    machine.expect(0, &machine.setup("--found --name lyon --city Lyon"), "");
+    let refused = machine.expect(1, "node --config node.toml --set backup.dir=nas", "");
+    assert!(refused.contains("causeway backup --new-key"), "{refused}");
 }
 
 #[test]

@@ -207,6 +207,14 @@ tests:
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
   - interval: 1m
     input_series:
+      - { series: 'causeway_faults{job="causeway",instance="bad",kind="backup_unencrypted"}', values: 1x60 }
+      - { series: 'causeway_faults{job="causeway",instance="good",kind="backup_unencrypted"}', values: 0x60 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="CausewayBackupUnencrypted",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
+  - interval: 1m
+    input_series:
       - { series: 'causeway_faults{job="causeway",instance="bad",kind="clock_not_credible"}', values: 1x60 }
       - { series: 'causeway_faults{job="causeway",instance="good",kind="clock_not_credible"}', values: 0x60 }
     promql_expr_test:

@@ -29,6 +29,9 @@ pub struct BackupStatus {
     pub local_volumes: Vec<String>,
     /// The seconds between scheduled backups. Absent without a schedule.
     pub every_s: Option<u64>,
+    /// Whether the schedule runs without `backup.recipient`, so that its backups are readable.
+    #[serde(default)]
+    pub is_unencrypted: bool,
     /// Why the last scheduled backup failed or is incomplete, until one succeeds.
     pub error: Option<String>,
     /// The regions that have the current encrypted copy of this region's objects.

@@ -10,6 +10,10 @@ section! {
     pub struct BackupSection {
         /// Folder for scheduled backups, on another machine or disk. It must exist. Empty: no schedule.
         pub dir: PathBuf = PathBuf::new(),
+        /// The public key, "age1pq1...", to which they are encrypted. `causeway backup --new-key` makes one.
+        pub recipient: String = String::new(),
+        /// Whether a schedule may run without `recipient`. Whoever reads `dir` can then act as this region, so `doctor` fails.
+        pub allow_unencrypted: bool = false,
         /// Seconds between scheduled backups, 1 to 2592000. One is also made when new keys or members outdate the last.
         pub every_s: u64 = 21_600,
         /// How many scheduled backups are kept, 1 to 10000.
@@ -64,6 +68,11 @@ impl BackupSection {
     pub fn is_scheduled(&self) -> bool {
         !self.dir.as_os_str().is_empty()
     }
+
+    /// Whether there is a schedule, but no key to encrypt to.
+    pub fn lacks_recipient(&self) -> bool {
+        self.is_scheduled() && self.recipient.is_empty()
+    }
 }
 
 impl Check {
@@ -73,5 +82,10 @@ impl Check {
 
         let is_inside = section.is_scheduled() && section.dir.starts_with(data_dir);
         self.require("backup.dir", !is_inside, "a folder outside `data.dir`");
+
+        // The node decodes it when it starts.
+        let is_public_key = section.recipient.is_empty() || section.recipient.trim().starts_with("age1pq1");
+        let expected = "a public key that starts with age1pq1, from `causeway backup --new-key` or `age-keygen -pq`";
+        self.require("backup.recipient", is_public_key, expected);
     }
 }

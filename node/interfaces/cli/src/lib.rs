@@ -14,6 +14,6 @@ pub use node_commands::{
 pub use node_commands::{
     access, alert, audit, billing, client, config, credit, data, debug, dict, doctor, enter, exit, find, gpus, help,
     id, installed, machine, mail, member, order, output, partner, pool, pool_collection, pool_definition, pool_elastic,
-    portal, prices, program, project_secret, quota, region, registry, report, resource, results, scheduling, service,
-    service_key, signin, spot, standby, task, terminal, vault, volume, webhook, workspace,
+    portal, prices, program, project_secret, quota, region, registry, report, resource, results, scheduling, secret,
+    service, service_key, signin, spot, standby, task, terminal, vault, volume, webhook, workspace,
 };

@@ -67,7 +67,7 @@ pub mod report;
 pub mod resource;
 pub mod results;
 pub mod scheduling;
-mod secret;
+pub mod secret;
 pub mod service;
 mod service_address;
 pub mod service_key;

@@ -10,7 +10,7 @@ use std::io::{BufRead as _, IsTerminal as _, Read as _};
 const BYTES_MAX: u64 = 8 << 10;
 
 /// Reads one line. `label` names it in the prompt and in errors.
-pub(crate) fn read(label: &str) -> Result<String, CliError> {
+pub fn read(label: &str) -> Result<String, CliError> {
     let stdin = std::io::stdin();
     let mut line = Vec::new();
     match crate::system::read_hidden(label)? {

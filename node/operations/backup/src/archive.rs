@@ -3,6 +3,7 @@
 //! ```text
 //! backup.json         the manifest; always first
 //! node.toml           the configuration; always second
+//! shared.key          the key of the `shared` files; third in format 2
 //! registry/           a snapshot of the registry
 //! vault, vault.key    wherever the configuration keeps them
 //! data/               the data folder
@@ -12,8 +13,8 @@
 //! checksum            SHA-256 over the name, size and content of all entries before it; always last
 //! ```
 //!
-//! All entries are regular files, except in format 2: there an entry may be a link whose target is the key of a `shared`
-//! file.
+//! All entries are regular files, except in format 2: there an entry may be a link whose target is the name of a `shared`
+//! file. The whole archive may have an `encryption`.
 
 use crate::error::{BackupError, at};
 use adapter_files::store::Hasher;
@@ -31,6 +32,7 @@ pub(crate) const FORMAT: u32 = 1;
 pub(crate) const SHARED_FORMAT: u32 = 2;
 pub(crate) const MANIFEST: &str = "backup.json";
 pub(crate) const CONFIG: &str = "node.toml";
+pub(crate) const SHARED_KEY: &str = "shared.key";
 pub(crate) const REGISTRY: &str = "registry";
 pub(crate) const VAULT: &str = "vault";
 pub(crate) const VAULT_KEY: &str = "vault.key";
@@ -98,7 +100,7 @@ fn hex(hash: Hasher) -> String {
 }
 
 /// Copies and hashes exactly `size` bytes.
-pub(crate) fn copy(
+fn copy(
     from: &mut impl Read,
     to: &mut impl Write,
     size: u64,
@@ -194,7 +196,7 @@ impl<W: Write> Writer<W> {
     }
 }
 
-fn damaged(error: io::Error) -> BackupError {
+pub(crate) fn damaged(error: io::Error) -> BackupError {
     let truncated = error.kind() == io::ErrorKind::UnexpectedEof;
     BackupError::Damaged(if truncated { "it is truncated".to_owned() } else { error.to_string() })
 }

@@ -1,7 +1,8 @@
 //! Plans a backup and writes it: the node's own files (`tree`), then `artifacts`, then `volumes`.
 
-use crate::archive::{CONFIG, CONTENTS, Contents, FORMAT, MANIFEST, Manifest, SHARED_FORMAT, Writer};
+use crate::archive::{CONFIG, CONTENTS, Contents, FORMAT, MANIFEST, Manifest, SHARED_FORMAT, SHARED_KEY, Writer};
 use crate::artifacts::{Artifacts, Elsewhere};
+use crate::encryption::Encryption;
 use crate::engine::{EngineReader, has_engine};
 use crate::error::{BackupError, at};
 use crate::output::Output;
@@ -43,6 +44,8 @@ pub struct Sources {
     pub artifacts: BackupArtifacts,
     /// What [`BackupArtifacts::Auto`] leaves out.
     pub selection: Selection,
+    /// To whom a file is encrypted. A stream never is.
+    pub encryption: Option<Encryption>,
     /// Ends the backup early.
     pub stop: CancellationToken,
 }
@@ -136,14 +139,18 @@ impl<'a> Plan<'a> {
     /// With `shared`, users' files go there.
     pub fn write(self, out: &mut dyn Write, shared: Option<&SharedWriter>) -> Result<Summary, BackupError> {
         let Self { sources, scope, mut manifest, .. } = self;
-        if let Some(shared) = shared.filter(|_| scope != Scope::default()) {
+        let shared = shared.filter(|_| scope != Scope::default());
+        if let Some(shared) = shared {
             manifest.format = SHARED_FORMAT;
-            manifest.shared_folder = Some(shared.files.0.to_string_lossy().into_owned());
+            manifest.shared_folder = Some(shared.files.root.to_string_lossy().into_owned());
         }
 
         let mut output = Output { writer: Writer::new(out), contents: self.contents, shared, stop: &sources.stop };
         output.writer.add_bytes(MANIFEST, &serde_json::to_vec_pretty(&manifest).expect("plain fields"))?;
         output.writer.add_bytes(CONFIG, &std::fs::read(&sources.config).map_err(at(&sources.config))?)?;
+        if let Some(shared) = shared {
+            output.writer.add_bytes(SHARED_KEY, &shared.files.key.0)?;
+        }
         tree::write(sources, scope, &mut output.writer)?;
 
         let artifacts = self.artifacts.map(|it| it.write(&mut output)).transpose()?.unwrap_or_default();

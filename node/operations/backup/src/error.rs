@@ -1,5 +1,6 @@
 //! Errors of backup and restore.
 
+use crate::encryption::KeyError;
 use consensus_store::StoreError;
 use cpi::ids::TaskId;
 use cpi::units::ByteSize;
@@ -67,6 +68,30 @@ pub enum BackupError {
         #[source]
         source: Box<BackupError>,
     },
+    /// An earlier backup stays as it was, unencrypted or for a former recipient.
+    #[error("cannot encrypt {} to `backup.recipient`; remove the cause, or delete that backup", path.display())]
+    Reencrypt {
+        /// The backup.
+        path: PathBuf,
+        /// The cause.
+        #[source]
+        source: Box<BackupError>,
+    },
+    /// A new schedule has no key to encrypt to.
+    #[error(
+        "`backup.dir` needs `backup.recipient`, the key that its backups are encrypted to: run `causeway backup --new-key \
+         --config FILE` with this node's configuration"
+    )]
+    NoRecipient,
+    /// The configured recipient cannot be decoded.
+    #[error("`backup.recipient` is not valid")]
+    Recipient(#[source] KeyError),
+    /// The backup is encrypted, and no key was given.
+    #[error("the backup is encrypted")]
+    Encrypted,
+    /// The backup is encrypted to another key.
+    #[error("the backup is encrypted to another key")]
+    WrongIdentity,
     /// A volume cannot be decrypted or written.
     #[error("cannot restore volume {id}")]
     Volume {
@@ -77,7 +102,7 @@ pub enum BackupError {
         source: io::Error,
     },
     /// The input is no backup.
-    #[error("this is not a Causeway backup; if it is compressed or encrypted, unpack it first")]
+    #[error("this is not a Causeway backup; if it is compressed, or encrypted by another tool, unpack it first")]
     NotABackup,
     /// The backup has a later format.
     #[error("the backup has format {0}, which this release cannot read: use the release that wrote it")]

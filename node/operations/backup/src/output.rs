@@ -34,11 +34,8 @@ impl Output<'_> {
             return Err(BackupError::Interrupted);
         }
 
-        let is_stored = self.shared.is_some_and(|shared| shared.has(&item.key, item.size));
-        if is_stored {
-            self.writer.add_reference(item.name, &item.key, item.size)?;
-        }
-        Ok(is_stored)
+        let Some(shared) = self.shared.filter(|shared| shared.has(&item.key, item.size)) else { return Ok(false) };
+        self.writer.add_reference(item.name, &shared.files.name_of(&item.key), item.size).map(|()| true)
     }
 
     /// Returns false if the shared folder has no room for it.
@@ -49,7 +46,7 @@ impl Output<'_> {
 
         let is_stored = shared.put(&item.key, item.size, &mut content, item.name)?;
         if is_stored {
-            self.writer.add_reference(item.name, &item.key, item.size)?;
+            self.writer.add_reference(item.name, &shared.files.name_of(&item.key), item.size)?;
         } else {
             self.note_no_room();
         }

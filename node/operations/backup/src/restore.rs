@@ -4,12 +4,12 @@
 //! cannot start from an interrupted restore, and the restore can be repeated.
 
 use crate::archive::{
-    CONFIG, Contents, DATA, FORMAT, MANIFEST, Manifest, REGISTRY, Reader, SHARED_FORMAT, VAULT, VAULT_KEY,
+    CONFIG, Contents, DATA, FORMAT, MANIFEST, Manifest, REGISTRY, Reader, SHARED_FORMAT, SHARED_KEY, VAULT, VAULT_KEY,
 };
 use crate::error::{BackupError, at};
 use crate::escrow;
 use crate::report::{ObjectsState, RestoreReport};
-use crate::shared::SharedFiles;
+use crate::shared::{SharedFiles, SharedKey};
 use crate::unpack::{EngineListing, Unpacker};
 use crate::volumes::VolumeUnpacker;
 use consensus_store::Records;
@@ -77,21 +77,28 @@ pub(crate) fn read_manifest(reader: &mut Reader<impl Read>) -> Result<Manifest, 
 }
 
 impl<R: Read> Backup<R> {
-    /// Reads the manifest and the configuration.
+    /// Reads the manifest and the configuration. An encrypted backup goes through [`crate::Identities::open`] first.
     pub fn open(input: R) -> Result<Self, BackupError> {
         let mut rest = Reader::new(input);
         let manifest = read_manifest(&mut rest)?;
-        let shared = manifest.shared_folder.as_ref().map(|folder| SharedFiles(PathBuf::from(folder)));
-        Ok(Self { manifest, config: rest.expect(CONFIG)?, rest, shared })
+        let config = rest.expect(CONFIG)?;
+
+        let mut shared = None;
+        if let Some(folder) = &manifest.shared_folder {
+            let key = rest.expect(SHARED_KEY)?.try_into();
+            let key = key.map_err(|_| BackupError::Damaged(format!("its {SHARED_KEY} has a wrong length")))?;
+            shared = Some(SharedFiles { root: PathBuf::from(folder), key: SharedKey(key) });
+        }
+        Ok(Self { manifest, config, rest, shared })
     }
 
     /// Looks for the shared files next to `file`, before the place at which they were written.
     #[must_use]
     pub fn stored_at(mut self, file: &Path) -> Self {
         let file = file.canonicalize().unwrap_or_else(|_| file.to_owned());
-        let beside = SharedFiles::of_region(file.parent().unwrap_or(Path::new(".")), &self.manifest.region);
-        if self.shared.is_some() && beside.0.is_dir() {
-            self.shared = Some(beside);
+        let beside = SharedFiles::root_in(file.parent().unwrap_or(Path::new(".")), &self.manifest.region);
+        if let Some(shared) = self.shared.as_mut().filter(|_| beside.is_dir()) {
+            shared.root = beside;
         }
         self
     }
@@ -166,7 +173,8 @@ impl<R: Read> Backup<R> {
 
         let mut staged = config.clone();
         staged.data.dir = staging.join(DATA);
-        node_migrate::migrate(&staged.records_dir(), node_api::time::now())?;
+        let configured = node_migrate::Configured { has_unencrypted_schedule: config.backup.lacks_recipient() };
+        node_migrate::migrate(&staged.records_dir(), node_api::time::now(), configured)?;
 
         let registry = node_membership::recovery::restore(&staged, &staging.join(REGISTRY))?;
         // The key may have signed more commands since the backup.

@@ -1,6 +1,10 @@
 //! Lists the scheduled backups in a folder, and deletes old ones with the shared files that only they need.
+//!
+//! A backup that none of the node's keys opens is left alone, and so are its shared files. It may be the operator's own
+//! encrypted copy, or newer than the backup from which this node was restored.
 
-use crate::archive::{CONTENTS, Contents, Reader};
+use crate::archive::{CONTENTS, Contents, Manifest, Reader};
+use crate::encryption::Identities;
 use crate::error::{BackupError, at};
 use crate::restore::read_manifest;
 use crate::shared::SharedWriter;
@@ -8,8 +12,6 @@ use crate::target::sync_folder;
 use cpi::ids::ContentDigest;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 pub(crate) const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
@@ -22,11 +24,11 @@ pub(crate) struct ScheduledFile {
 }
 
 impl ScheduledFile {
-    fn parse(path: PathBuf, region: &str) -> Option<Self> {
+    pub fn parse(path: PathBuf, region: &str) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
         let is_draft = name.starts_with('.');
         let (time, rest) = name.trim_start_matches('.').strip_prefix(region)?.strip_prefix('-')?.split_once(".tar")?;
-        if !is_draft && !rest.is_empty() {
+        if !is_draft && !["", ".age"].contains(&rest) {
             return None;
         }
 
@@ -47,11 +49,18 @@ pub(crate) fn list(folder: &Path, region: &str) -> Result<Vec<ScheduledFile>, Ba
 }
 
 /// Deletes the backups beyond `keep`, except the newest one without gaps.
-pub(crate) fn rotate(folder: &Path, region: &str, newest: &Path, keep: u32) -> Result<(), BackupError> {
-    let is_whole = |file: &Path| scan(file, &mut |_| {}).is_ok_and(|contents| contents.gaps.is_empty());
+pub(crate) fn rotate(
+    folder: &Path,
+    region: &str,
+    identities: &Identities,
+    newest: &Path,
+    keep: u32,
+) -> Result<(), BackupError> {
+    let is_foreign = |file: &Path| matches!(identities.open_file(file), Err(BackupError::WrongIdentity));
+    let is_whole = |file: &Path| scan(file, identities, &mut |_| {}).is_ok_and(|contents| contents.gaps.is_empty());
     let mut has_whole = is_whole(newest);
 
-    let older = list(folder, region)?.into_iter().filter(|file| file.path != newest);
+    let older = list(folder, region)?.into_iter().filter(|file| file.path != newest && !is_foreign(&file.path));
     for (position, old) in (1..).zip(older) {
         if !has_whole && is_whole(&old.path) {
             has_whole = true;
@@ -64,30 +73,45 @@ pub(crate) fn rotate(folder: &Path, region: &str, newest: &Path, keep: u32) -> R
 
 /// Deletes the shared files to which no backup in `folder` refers, whatever its name. Deletes nothing if a backup
 /// cannot be read.
-pub(crate) fn collect(folder: &Path, region: &str, shared: &SharedWriter) -> Result<(), BackupError> {
+pub(crate) fn collect(
+    folder: &Path,
+    region: &str,
+    identities: &Identities,
+    shared: &SharedWriter,
+) -> Result<(), BackupError> {
     // Otherwise a power cut could bring back a backup without its files.
     sync_folder(folder)?;
 
-    let mut keys = BTreeSet::new();
+    let mut names = BTreeSet::new();
     for entry in std::fs::read_dir(folder).map_err(at(folder))? {
         let path = entry.map_err(at(folder))?.path();
+        let is_renamed = |manifest: Manifest| manifest.region == region && manifest.shared_folder.is_some();
         let is_scheduled = ScheduledFile::parse(path.clone(), region).is_some();
-        if is_scheduled || is_renamed_backup(&path, region) {
-            let unreadable = |source| BackupError::Scan { path: path.clone(), source: Box::new(source) };
-            scan(&path, &mut |key| keys.extend([key])).map_err(unreadable)?;
+        if !is_scheduled && !manifest_of(&path, identities).is_some_and(is_renamed) {
+            continue;
+        }
+
+        match scan(&path, identities, &mut |name| names.extend([name])) {
+            Ok(_) | Err(BackupError::WrongIdentity) => {}
+            Err(source) => return Err(BackupError::Scan { path, source: Box::new(source) }),
         }
     }
-    shared.keep_only(&keys)
+    shared.keep_only(&identities.shared_keys(), &names)
 }
 
-fn is_renamed_backup(path: &Path, region: &str) -> bool {
-    let manifest = || read_manifest(&mut Reader::new(File::open(path).ok()?)).ok();
-    path.is_file() && manifest().is_some_and(|it| it.region == region && it.shared_folder.is_some())
+/// `None` unless `path` is a backup that `identities` can read.
+pub(crate) fn manifest_of(path: &Path, identities: &Identities) -> Option<Manifest> {
+    let archive = path.is_file().then(|| identities.open_file(path))?.ok()?;
+    read_manifest(&mut Reader::new(archive)).ok()
 }
 
-/// Reads only a backup's headers and its list of contents. Calls `refers_to` with the key of each shared file.
-fn scan(file: &Path, refers_to: &mut dyn FnMut(ContentDigest)) -> Result<Contents, BackupError> {
-    let mut reader = Reader::new(BufReader::new(File::open(file).map_err(at(file))?));
+/// Reads only a backup's headers and its list of contents. Calls `refers_to` with the name of each shared file.
+fn scan(
+    file: &Path,
+    identities: &Identities,
+    refers_to: &mut dyn FnMut(ContentDigest),
+) -> Result<Contents, BackupError> {
+    let mut reader = Reader::new(identities.open_file(file)?);
     let mut contents = Contents::default();
 
     while let Some(entry) = reader.next_header()? {

@@ -1,13 +1,15 @@
-//! Makes backups on a schedule, and raises alerts about old and failed ones.
+//! Makes backups on a schedule, and raises alerts about old, failed and unencrypted ones.
 
 use crate::archive::{CONFIG, REGISTRY};
 use crate::create::Sources;
+use crate::encryption::{self, Encryption, Identities, check_schedule};
 use crate::error::{BackupError, at};
 use crate::escrow::Depositor;
 use crate::last::LastBackup;
+use crate::reencrypt::Reencryption;
 use crate::rotation::{self, TIME_FORMAT, list};
-use crate::shared::SharedFiles;
-use crate::target::{Scheduled, publish, write_draft};
+use crate::shared::{SharedFiles, SharedWriter};
+use crate::target::{Scheduled, is_same_disk, publish, write_draft};
 use crate::{Backup, Checkpoints, Selection, volumes};
 use adapter_contract::sync::lock;
 use cpi::ids::MemberId;
@@ -21,8 +23,6 @@ use node_telemetry::background;
 use node_telemetry::metrics::Metrics;
 use node_telemetry::spawn::spawn_blocking;
 use prometheus_client::metrics::gauge::Gauge;
-use std::fs::File;
-use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -95,6 +95,7 @@ impl Schedule {
 
             alerts.observe("backup_old", (2 * POLL_PERIOD, POLL_PERIOD), POLL_PERIOD, old_backups(&status));
             alerts.observe("backup_failed", (Duration::ZERO, POLL_PERIOD), POLL_PERIOD, failures(&status));
+            alerts.observe("backup_unencrypted", (Duration::ZERO, POLL_PERIOD), POLL_PERIOD, unencrypted(&status));
             std::future::ready(())
         });
     }
@@ -122,6 +123,7 @@ impl Schedule {
             is_outdated: last.as_ref().is_some_and(|last| last.is_outdated(self.me, &self.signing_key, &roster())),
             last: last.map(|last| last.view),
             every_s: section.is_scheduled().then_some(section.every_s),
+            is_unencrypted: section.lacks_recipient() && section.allow_unencrypted,
             error,
             escrow_regions: escrow.regions,
             escrow_error: escrow.error,
@@ -148,10 +150,11 @@ impl Schedule {
     async fn run(self, stop: CancellationToken) {
         let period = Duration::from_secs(self.config().backup.every_s);
         let mut delay = POLL_PERIOD;
+        let mut is_all_encrypted = false;
         loop {
             tokio::time::sleep(delay.min(period)).await;
 
-            let failure = self.back_up_if_due(stop.clone()).await.err().map(|error| match error {
+            let failure = self.run_once(&mut is_all_encrypted, &stop).await.err().map(|error| match error {
                 ScheduleError::Backup(error) => error.with_causes(),
                 other => other.to_string(),
             });
@@ -163,17 +166,33 @@ impl Schedule {
         }
     }
 
-    async fn back_up_if_due(&self, stop: CancellationToken) -> Result<(), ScheduleError> {
-        let config = self.checkpoints.config.clone();
-        let existing = spawn_blocking(move || list(&config.backup.dir, config.region.name.as_str())).await??;
-        let is_recent = existing.iter().any(|file| !file.is_draft && age_s(file.time) < self.config().backup.every_s);
-
-        let status = self.status();
-        let is_admitted = self.checkpoints.registry.has_applied_admission();
-        if !is_admitted || (is_recent && status.last.is_some() && !status.is_outdated) {
+    /// Makes a backup if one is due. After that and after the node's start, it encrypts the earlier ones.
+    async fn run_once(&self, is_all_encrypted: &mut bool, stop: &CancellationToken) -> Result<(), ScheduleError> {
+        check_schedule(&self.config().backup)?;
+        if !self.checkpoints.registry.has_applied_admission() {
             return Ok(());
         }
 
+        let config = self.checkpoints.config.clone();
+        let checks_recipient = !*is_all_encrypted;
+        let is_recent = spawn_blocking(move || has_recent(&config, checks_recipient)).await??;
+
+        let status = self.status();
+        if !is_recent || status.last.is_none() || status.is_outdated {
+            *is_all_encrypted = false;
+            self.back_up(stop.clone()).await?;
+        }
+
+        if !*is_all_encrypted {
+            let config = self.checkpoints.config.clone();
+            let stop = stop.clone();
+            spawn_blocking(move || encrypt_earlier(&config, &stop)).await??;
+            *is_all_encrypted = true;
+        }
+        Ok(())
+    }
+
+    async fn back_up(&self, stop: CancellationToken) -> Result<(), ScheduleError> {
         let checkpoint = PathBuf::from(self.checkpoints.create().await?.path);
         let config = self.checkpoints.config.clone();
         let written = spawn_blocking(move || {
@@ -186,20 +205,58 @@ impl Schedule {
     }
 }
 
-/// Writes a backup and reads it back. Only then does it delete old ones. Blocking.
-fn write(config: &Config, checkpoint: &Path, stop: CancellationToken) -> Result<(), ScheduleError> {
+/// Whether the folder has a backup from this period. With `checks_recipient`, it must be for the present one. Blocking.
+fn has_recent(config: &Config, checks_recipient: bool) -> Result<bool, BackupError> {
+    let mut files = list(&config.backup.dir, config.region.name.as_str())?;
+    files.retain(|file| !file.is_draft && age_s(file.time) < config.backup.every_s);
+
+    if checks_recipient && let Some(encryption) = Encryption::open(&config.data.dir, &config.backup.recipient)? {
+        return Ok(files.iter().any(|file| encryption.covers(&file.path)));
+    }
+    Ok(!files.is_empty())
+}
+
+/// Returns the schedule's folder, with the right to change it.
+fn lock_folder(config: &Config) -> Result<(PathBuf, SharedWriter), ScheduleError> {
     let folder = config.backup.dir.canonicalize().map_err(at(&config.backup.dir))?;
     if config.data.dir.canonicalize().is_ok_and(|data_dir| folder.starts_with(data_dir)) {
         return Err(ScheduleError::InsideData);
     }
 
+    let root = SharedFiles::root_in(&folder, config.region.name.as_str());
+    let key = encryption::shared_key(&config.data.dir, &config.backup.recipient)?;
+    Ok((folder, SharedFiles { root, key }.lock()?))
+}
+
+/// Blocking.
+fn encrypt_earlier(config: &Config, stop: &CancellationToken) -> Result<(), ScheduleError> {
+    let Some(encryption) = Encryption::open(&config.data.dir, &config.backup.recipient)? else { return Ok(()) };
+    let (folder, _lock) = lock_folder(config)?;
+
+    let reencryption = Reencryption {
+        folder: &folder,
+        region: config.region.name.as_str(),
+        encryption: &encryption,
+        identities: &Identities::of_node(&config.data.dir)?,
+        free_bytes_min: if is_same_disk(&folder, &config.data.dir)? { config.data.free_bytes_min } else { 0 },
+        stop,
+    };
+    Ok(reencryption.run()?)
+}
+
+/// Writes a backup and reads it back. Only then does it delete old ones. Blocking.
+fn write(config: &Config, checkpoint: &Path, stop: CancellationToken) -> Result<(), ScheduleError> {
+    let (folder, shared) = lock_folder(config)?;
+    let encryption = Encryption::open(&config.data.dir, &config.backup.recipient)?;
+    let identities = Identities::of_node(&config.data.dir)?;
+
     let region = config.region.name.as_str();
-    let shared = SharedFiles::of_region(&folder, region).lock()?;
     let (drafts, existing): (Vec<_>, Vec<_>) = list(&folder, region)?.into_iter().partition(|file| file.is_draft);
     for draft in drafts {
         std::fs::remove_file(&draft.path).map_err(at(&draft.path))?;
     }
 
+    let extension = if encryption.is_some() { "tar.age" } else { "tar" };
     let (vault, vault_key) = config.vault_files();
     let sources = Sources {
         data_dir: config.data.dir.clone(),
@@ -212,6 +269,7 @@ fn write(config: &Config, checkpoint: &Path, stop: CancellationToken) -> Result<
         free_bytes_min: config.data.free_bytes_min,
         artifacts: config.backup.artifacts,
         selection: Selection::load(checkpoint),
+        encryption,
         stop,
     };
 
@@ -219,24 +277,23 @@ fn write(config: &Config, checkpoint: &Path, stop: CancellationToken) -> Result<
     let coming_backups = u64::from(config.backup.keep).saturating_sub(existing.len() as u64) + 2;
     let scheduled = Scheduled { shared: &shared, coming_backups: coming_backups.min(COMING_BACKUPS_MAX) };
 
-    let file = folder.join(format!("{region}-{}.tar", timestamp().strftime(TIME_FORMAT)));
+    let file = folder.join(format!("{region}-{}.{extension}", timestamp().strftime(TIME_FORMAT)));
     let (draft, summary) = write_draft(&sources, &file, Some(scheduled)).inspect_err(|error| {
         // What this attempt has added may keep even the records from fitting.
         if matches!(error, BackupError::Write(_)) {
-            let _ = rotation::collect(&folder, region, &shared);
+            let _ = rotation::collect(&folder, region, &identities, &shared);
         }
     })?;
 
-    let written = BufReader::new(File::open(draft.path()).map_err(at(draft.path()))?);
-    Backup::open(written).and_then(Backup::verify_archive)?;
+    identities.open_file(draft.path()).and_then(Backup::open).and_then(Backup::verify_archive)?;
     let summary = publish(draft, summary, file.clone())?;
     LastBackup::store(&sources, &summary)?;
     tracing::info!(file = %file.display(), bytes = summary.bytes, gaps = ?summary.contents.gaps, "wrote a backup");
 
     // The next backup makes up for a rotation that must wait.
     if gate::allows(Action::ExpireRecords) {
-        rotation::rotate(&folder, region, &file, config.backup.keep)?;
-        rotation::collect(&folder, region, &shared)?;
+        rotation::rotate(&folder, region, &identities, &file, config.backup.keep)?;
+        rotation::collect(&folder, region, &identities, &shared)?;
     }
     Ok(())
 }
@@ -248,8 +305,14 @@ fn old_backups(status: &BackupStatus) -> Vec<Fault> {
         None if status.is_old => "the region has no backup".to_owned(),
         _ => return Vec::new(),
     };
-    let next_step = "Run `causeway backup FILE`, or set `backup.dir` for a schedule: docs/operate/backup.md.";
+    let next_step = "Run `causeway backup FILE`, or set up a schedule: docs/operate/backup.md.";
     vec![Fault::new("backup", summary, next_step, Vec::new())]
+}
+
+fn unencrypted(status: &BackupStatus) -> Vec<Fault> {
+    let summary = "scheduled backups are not encrypted, so whoever reads `backup.dir` can act as this region";
+    let next_step = "Run `causeway backup --new-key --config FILE` to set `backup.recipient`, and restart the node.";
+    Vec::from_iter(status.is_unencrypted.then(|| Fault::new("backup", summary.to_owned(), next_step, Vec::new())))
 }
 
 fn failures(status: &BackupStatus) -> Vec<Fault> {

@@ -27,6 +27,11 @@ pub(crate) fn free_bytes(folder: &Path) -> Result<u64, BackupError> {
     DiskSpace::new(folder, 0).free_bytes().map_err(at(folder))
 }
 
+pub(crate) fn is_same_disk(one: &Path, other: &Path) -> Result<bool, BackupError> {
+    let device = |path: &Path| path.metadata().map(|it| it.dev()).map_err(at(path));
+    Ok(device(one)? == device(other)?)
+}
+
 fn folder_of(file: &Path) -> &Path {
     file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
@@ -71,8 +76,7 @@ fn write_plan(
     let folder = folder_of(file);
 
     // The node needs room on its own disk, and would soon need as much again for what its users add.
-    let device = |path: &Path| path.metadata().map(|it| it.dev()).map_err(at(path));
-    let is_data_disk = device(folder)? == device(&sources.data_dir)?;
+    let is_data_disk = is_same_disk(folder, &sources.data_dir)?;
     let node_bytes = if is_data_disk { sources.free_bytes_min } else { 0 };
 
     if let Some(Scheduled { shared, coming_backups }) = scheduled {
@@ -89,14 +93,17 @@ fn write_plan(
     }
 
     let shared = scheduled.map(|scheduled| scheduled.shared);
-    let summary = plan.write(&mut BufWriter::new(draft.as_file()), shared)?;
+    let summary = match &sources.encryption {
+        Some(encryption) => encryption.encrypt(&mut BufWriter::new(draft.as_file()), |out| plan.write(out, shared))?,
+        None => plan.write(&mut BufWriter::new(draft.as_file()), shared)?,
+    };
     shared.map(SharedWriter::sync).transpose()?;
     draft.as_file().sync_all().map_err(BackupError::Write)?;
     Ok((draft, summary))
 }
 
 /// A hidden file that is locked while it is written. Removes those that killed backups have left.
-fn new_draft(file: &Path) -> Result<NamedTempFile, BackupError> {
+pub(crate) fn new_draft(file: &Path) -> Result<NamedTempFile, BackupError> {
     let folder = folder_of(file);
     let prefix = format!(".{}.partial-", file.file_name().unwrap_or_default().to_string_lossy());
 

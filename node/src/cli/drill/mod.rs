@@ -13,8 +13,9 @@ mod report;
 mod state;
 
 use super::backup::{RestoreArgs, failed, is_standard_stream, open, open_input};
+use super::backup_key;
 use anyhow::Context as _;
-use node_backup::RestoreOptions;
+use node_backup::{Identities, RestoreOptions};
 use node_cli::Context;
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::bytes;
@@ -77,6 +78,7 @@ impl Read for Input<'_> {
 /// Runs the drill, and removes its scratch folder however it ends.
 pub(super) async fn run(arguments: RestoreArgs, context: &Context) -> Result<Exit, CliError> {
     let file = arguments.file.clone().ok_or_else(|| CliError::usage("name the backup to test"))?;
+    let identities = backup_key::identities(&arguments, &file, context)?;
 
     // The handlers come first, so that no signal can leave the folder behind.
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -95,7 +97,7 @@ pub(super) async fn run(arguments: RestoreArgs, context: &Context) -> Result<Exi
     let mut work = tokio::task::spawn_blocking({
         let folder = folder.clone();
         let progress = Arc::clone(&progress);
-        move || drill(&file, &arguments, &folder, &progress)
+        move || drill(&file, &identities, &arguments, &folder, &progress)
     });
 
     let draws = context.output.draws();
@@ -130,8 +132,14 @@ fn draw(line: &str) {
 }
 
 /// Writes only below `scratch`. Blocking.
-fn drill(file: &Path, arguments: &RestoreArgs, scratch: &Path, progress: &Progress) -> Result<Report, CliError> {
-    let backup = open(Input { inner: open_input(file)?, progress }, file)?;
+fn drill(
+    file: &Path,
+    identities: &Identities,
+    arguments: &RestoreArgs,
+    scratch: &Path,
+    progress: &Progress,
+) -> Result<Report, CliError> {
+    let backup = open(Input { inner: open_input(file)?, progress }, file, identities)?;
     let mut report = Report::new(file, backup.manifest.clone());
 
     let own_config = scratch.join("node.toml");

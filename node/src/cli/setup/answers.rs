@@ -1,5 +1,6 @@
 //! Collects what a new configuration needs, from flags, the invitation, this machine and prompts.
 
+use super::backups::{self, Backups};
 use super::ports;
 use super::{Admission, Service, SetupArgs, conflict};
 use adapter_builtin::local::{AcceleratorOptions, Network};
@@ -36,6 +37,7 @@ pub(super) struct Answers {
     chips: Option<(String, u64)>,
     /// The pool's network, or why `outbound` cannot be provided.
     pub(super) network: Result<Network, String>,
+    pub(super) backups: Option<Backups>,
 }
 
 impl Answers {
@@ -88,6 +90,12 @@ impl Answers {
             let regions = |text: &str| text.split_whitespace().map(|one| one.parse().map_err(usage)).collect();
             arguments.invite = ask("Regions to invite, separated by spaces (empty for none)", "", "--invite", regions)?;
         }
+        if prompted && arguments.backup_dir.is_none() {
+            let question = "Folder for scheduled backups, on another machine or disk (empty for none)";
+            arguments.backup_dir = ask(question, "", "--backup-dir DIR", |text| {
+                (!text.is_empty()).then(|| backups::check_folder(Path::new(text), &data_dir)).transpose()
+            })?;
+        }
 
         ports::check_privileges(arguments, service)?;
         let (port, http_port) = ports::mesh_and_http(host.listen_address(), arguments.port, arguments.http_port)?;
@@ -96,9 +104,25 @@ impl Answers {
 
         let machine = Machine::detect(&data_dir)?;
         let (chips, network) = (detect_chips()?, choose_network(&host, service.runs_as_root()));
+
+        // Last, so that a wrong answer does not waste a key that the operator has saved.
+        let backups = Backups::collect(arguments, &data_dir)?;
         Ok((
             admission,
-            Self { name, city, data_dir, host, port, announced_port, http_port, ticket_port, machine, chips, network },
+            Self {
+                name,
+                city,
+                data_dir,
+                host,
+                port,
+                announced_port,
+                http_port,
+                ticket_port,
+                machine,
+                chips,
+                network,
+                backups,
+            },
         ))
     }
 
@@ -151,9 +175,13 @@ impl Answers {
             },
             Err(why) => format!("cannot choose network = \"outbound\": {why}\n{}", Network::unchosen("general")),
         };
+        let backups = match &self.backups {
+            Some(backups) => format!("encrypted backups go to {}", backups.dir.display()),
+            None => "no backups are scheduled; see docs/operate/backup.md".to_owned(),
+        };
         format!(
             "region {} in {place}\noffers {chips}{} cores ({}), {} of memory and {} of storage, without a price so \
-             far\n{network}\nother regions dial {}{reach}{forwarding}{}",
+             far\n{network}\nother regions dial {}{reach}{forwarding}{}\n{backups}",
             self.name,
             self.machine.cores,
             self.machine.cpu_model(&dictionary),
@@ -209,6 +237,7 @@ pub(super) fn check_unchanged(
     let city = arguments.city.as_deref().map(find_city).transpose()?;
     let address = arguments.address.as_deref().map(Address::parse).transpose()?;
     let data_dir = context.wanted().data_dir.as_ref().map(std::path::absolute).transpose()?;
+    let backup_dir = arguments.backup_dir.as_ref().map(std::path::absolute).transpose()?;
     let mesh = &config.mesh;
     let has_port = |address: &str, port: u16| address.split('/').nth(4) == Some(&port.to_string());
     let announces = |Address { host, port }| {
@@ -227,6 +256,11 @@ pub(super) fn check_unchanged(
         ("--port", arguments.port.is_some_and(|port| !listens_on(port))),
         ("--http-port", arguments.http_port.is_some_and(|port| !config.http.listen.ends_with(&format!(":{port}")))),
         ("--data-dir", data_dir.is_some_and(|dir| dir != config.data.dir)),
+        ("--backup-dir", backup_dir.is_some_and(|dir| dir != config.backup.dir)),
+        (
+            "--backup-recipient",
+            arguments.backup_recipient.as_ref().is_some_and(|key| key.trim() != config.backup.recipient),
+        ),
     ];
     match differences.iter().find(|(_, differs)| *differs) {
         None => Ok(()),

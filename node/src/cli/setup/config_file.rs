@@ -1,6 +1,7 @@
 //! Writes a new node's configuration without ever replacing an existing one.
 
 use super::answers::Answers;
+use super::backups::Backups;
 use super::conflict;
 use anyhow::Context as _;
 use cpi::dictionary::Dictionary;
@@ -125,6 +126,8 @@ fn render(answers: &Answers) -> Result<String, CliError> {
     let cpu_name = json!(machine.cpu_name);
     let cpi::resource::Quantity { cpu_milli, memory_bytes, storage_bytes, .. } = answers.offered();
 
+    let backups = answers.backups.as_ref().map(Backups::render).transpose()?.unwrap_or_default();
+
     // The file shows the switches that a site may have to turn off.
     let defaults = Config::default();
     let automatic = defaults.identifiers.automatic;
@@ -144,7 +147,7 @@ dir = {data_dir}
 
 [http]
 listen = "127.0.0.1:{http_port}"
-
+{backups}
 # If their origin is down, other regions' users reach their tasks here. This TCP port serves nothing without a ticket.
 [tickets]
 listen = {tickets}

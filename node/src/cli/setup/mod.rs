@@ -8,6 +8,7 @@
 //! Completed steps are skipped. `init` and `member join` run as child processes, so that they can run as the node's user.
 
 mod answers;
+mod backups;
 mod config_file;
 mod invitations;
 mod ports;
@@ -87,6 +88,17 @@ pub struct SetupArgs {
     /// The user that runs the node; needs root. Default: the systemd unit's user, or the current one.
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
+    /// The folder for scheduled backups, on another machine or disk. They are encrypted to a new key, which the terminal
+    /// shows once, and which is not kept on this machine.
+    #[arg(long, value_name = "DIR")]
+    backup_dir: Option<PathBuf>,
+    /// Encrypt the backups to this public key instead, from `causeway backup --new-key` or `age-keygen -pq`.
+    #[arg(long, value_name = "KEY", requires = "backup_dir")]
+    backup_recipient: Option<String>,
+    /// Print the new secret key at the start of standard output. The caller must store it: no backup can be restored
+    /// without it.
+    #[arg(long, requires = "backup_dir", conflicts_with = "backup_recipient")]
+    print_backup_key: bool,
     /// Start the node, through systemd if its unit is installed, and wait until it is ready.
     #[arg(long)]
     start: bool,

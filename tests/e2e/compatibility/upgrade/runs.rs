@@ -398,7 +398,7 @@ async fn without_the_wait_a_run_is_lost() {
     provider.stop().await.unwrap();
     let path = provider.data_dir.join("records");
     let forget = move || {
-        node_migrate::migrate(&path, consensus_base::time::Timestamp(0)).unwrap();
+        node_migrate::migrate(&path, consensus_base::time::Timestamp(0), Default::default()).unwrap();
         let mut batch = RecordBatch::default();
         batch.delete(node_storage::tables::MIGRATION, b"last");
         Records::open(&path).unwrap().write_blocking(batch).unwrap();

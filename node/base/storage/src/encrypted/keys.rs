@@ -47,6 +47,11 @@ impl NodeKeys {
         Ok(Self(keys.iter().copied().map(Zeroizing::new).collect()))
     }
 
+    /// One key that is stored elsewhere, for other files in the same format.
+    pub fn single(key: [u8; KEY_BYTES]) -> Self {
+        Self(vec![Zeroizing::new(key)])
+    }
+
     /// The key that encrypts new artifacts.
     pub fn newest(&self) -> &[u8; KEY_BYTES] {
         &self.0[0]

@@ -6,13 +6,20 @@ use node_api::backups::{BackupStatus, BackupView};
 use node_api::volumes::{VolumeState, VolumeView};
 
 const CHECK: &str = "loss of the data folder";
-const SCHEDULE: &str = "set `backup.dir` to a folder on another machine, or run `causeway backup FILE` regularly";
+const SCHEDULE: &str = "set `backup.dir` to a folder on another machine and make its key with `causeway backup --new-key`, \
+                        or run `causeway backup FILE` regularly";
 
 /// `obstacle` is why the other members would not let a restored node start.
 pub(super) fn check_data(findings: &mut Findings, obstacle: Option<&str>, backups: &BackupStatus) {
     if let Some(error) = &backups.error {
         let advice = "make sure that `backup.dir` is mounted, is writable and has free space";
         findings.add("backup schedule", Some(false), error, advice);
+    }
+
+    if backups.is_unencrypted {
+        let facts = "scheduled backups are not encrypted: whoever reads `backup.dir` can act as this region";
+        let advice = "run `causeway backup --new-key --config FILE` to set `backup.recipient`, and restart the node";
+        findings.add("backup encryption", Some(false), facts, advice);
     }
 
     let Some(last) = &backups.last else {
