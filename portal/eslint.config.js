@@ -19,6 +19,7 @@ export default defineConfig(
         'error',
         { selector: 'JSXAttribute[name.name="dangerouslySetInnerHTML"]', message: "Users' text must stay text." },
         { selector: 'JSXAttribute[name.name="autoSize"]', message: 'It breaks the CSP; use the class `grows`.' },
+        { selector: 'ImportSpecifier[imported.name="InputNumber"]', message: 'It reads 1,5 as 15; use NumberField.' },
         { selector: 'MemberExpression[property.name="innerHTML"]', message: "Users' text must stay text." },
       ],
     },

@@ -32,7 +32,7 @@ test('an identifier is revised by form, and its history shows the difference', a
   const { key } = await call('POST', '/v1/identifiers', { cpi });
   await openAs(page, 'operator', `/resources/identifiers/${key}`);
   await page.getByRole('button', { name: 'Revise' }).click();
-  await page.getByRole('spinbutton', { name: 'Servers' }).fill('5');
+  await page.getByRole('textbox', { name: 'Servers' }).fill('5');
   await page.getByRole('button', { name: 'Preview' }).click();
   await page.getByRole('button', { name: 'Save' }).click();
   await expect(page.locator('.cpi-change')).toHaveText(['Servers 2 → 5']);

@@ -17,7 +17,7 @@ import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { usePaging } from '@/ui/url';
-import { AmountField, parseMicro } from './amounts';
+import { AmountField } from './amounts';
 import { rounded } from './currency';
 import { CurrencyField } from './CurrencyField';
 import { costsInWords } from './Estimate';
@@ -103,14 +103,12 @@ function RequireApproval(): ReactNode {
   const projects = useProjectNames();
   const [currency] = useCurrencies();
   return (
-    <DialogButton<{ project: string; currency: string; amount: string }, unknown>
+    <DialogButton<{ project: string; currency: string; amount: number }, unknown>
       label={t.require}
       title={t.require}
       description={t.requireEffect}
       initialValues={{ currency }}
-      onSubmit={({ amount, ...path }) =>
-        http.PUT(THRESHOLD, { params: { path }, body: { above_micro: parseMicro(amount) } })
-      }
+      onSubmit={({ amount, ...path }) => http.PUT(THRESHOLD, { params: { path }, body: { above_micro: amount } })}
     >
       <Form.Item name="project" label={common.project} rules={required()}>
         <Select showSearch options={choices(projects)} />

@@ -1,6 +1,6 @@
 /** Searches the regions for servers to book, and buys an offer. */
 
-import { Button, Form, Input, InputNumber, Select } from 'antd';
+import { Button, Form, Input, Select } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { api, body, http, type Schema } from '@/api/client';
@@ -10,6 +10,7 @@ import { common } from '@/i18n/common';
 import { DataTable, type Column } from '@/ui/DataTable';
 import { dateTime, duration, milli, MISSING } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
@@ -155,18 +156,12 @@ export function BookingOffers(): ReactNode {
             <Form.Item name="model" label={t.model}>
               <Input autoComplete="off" spellCheck={false} placeholder="A100" />
             </Form.Item>
-            <Form.Item name="chips" label={t.chips}>
-              <InputNumber min={1} precision={0} />
-            </Form.Item>
-            <Form.Item name="servers" label={t.servers}>
-              <InputNumber min={1} precision={0} />
-            </Form.Item>
+            <NumberField name="chips" label={t.chips} min={1} decimals={0} />
+            <NumberField name="servers" label={t.servers} min={1} decimals={0} />
             <Form.Item name="from" label={t.from}>
               <Input type="datetime-local" max="9999-12-31T23:59" />
             </Form.Item>
-            <Form.Item name="days" label={t.days} rules={required()}>
-              <InputNumber min={0.01} max={366} />
-            </Form.Item>
+            <NumberField name="days" label={t.days} required min={0.01} max={366} />
           </div>
           <Button htmlType="submit">{common.search}</Button>
         </Form>

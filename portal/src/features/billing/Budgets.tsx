@@ -18,8 +18,8 @@ import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { Chip } from '@/ui/Status';
 import { usePaging, useQueryParams } from '@/ui/url';
-import { AmountField, parseMicro } from './amounts';
-import { decimal, exact, rounded } from './currency';
+import { AmountField } from './amounts';
+import { exact, rounded } from './currency';
 import { CurrencyField } from './CurrencyField';
 import { monthName } from './months';
 
@@ -65,14 +65,14 @@ type Budget = Schema['BudgetView'];
 type Key = Pick<Budget, 'project' | 'currency' | 'span'>;
 
 interface Limit {
-  amount: string;
+  amount: number;
   kind: string;
 }
 
 const PATH = '/v1/budgets/{project}/{currency}/{span}';
 
 function save({ project, currency, span, amount, kind }: Key & Limit): Promise<unknown> {
-  const body = { limit_micro: parseMicro(amount), hard: kind === 'hard' };
+  const body = { limit_micro: amount, hard: kind === 'hard' };
   return http.PUT(PATH, { params: { path: { project, currency, span } }, body });
 }
 
@@ -119,7 +119,7 @@ function actions({ project, currency, span, limit_micro, hard }: Budget): ReactN
         title={t.edit(project)}
         confirm={common.save}
         button={IN_ROW}
-        initialValues={{ amount: decimal(limit_micro), kind: hard ? 'hard' : 'soft' }}
+        initialValues={{ amount: limit_micro, kind: hard ? 'hard' : 'soft' }}
         onSubmit={(limit) => save({ ...path, ...limit })}
       >
         <AmountField label={t.limit} currency={currency} />

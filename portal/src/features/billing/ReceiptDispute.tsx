@@ -9,8 +9,8 @@ import { DialogButton } from '@/ui/Dialog';
 import { dateTime, duration } from '@/ui/format';
 import { required } from '@/ui/forms';
 import { Facts } from '@/ui/Page';
-import { AmountField, parseMicro } from './amounts';
-import { decimal, exact } from './currency';
+import { AmountField } from './amounts';
+import { exact } from './currency';
 
 const t = texts({
   settle: [
@@ -93,16 +93,16 @@ export function ApproveReceipt({ receipt }: { receipt: Receipt }): ReactNode {
 
 export function CorrectReceipt({ receipt: { id, amount_micro, currency } }: { receipt: Receipt }): ReactNode {
   return (
-    <DialogButton<{ amount: string; note: string }, unknown>
+    <DialogButton<{ amount: number; note: string }, unknown>
       label={t.correct}
       title={t.correct}
       description={t.correctEffect}
       done={t.corrected}
-      initialValues={{ amount: decimal(amount_micro) }}
+      initialValues={{ amount: amount_micro }}
       onSubmit={({ amount, note }) =>
         http.POST('/v1/receipts/{receipt}/correct', {
           params: { path: { receipt: id } },
-          body: { amount_micro: parseMicro(amount), currency, note },
+          body: { amount_micro: amount, currency, note },
         })
       }
     >

@@ -9,8 +9,7 @@ import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { required } from '@/ui/forms';
 import { IN_ROW } from '@/ui/rowActions';
-import { AmountField, parseMicro } from './amounts';
-import { decimal } from './currency';
+import { AmountField } from './amounts';
 import { CurrencyField } from './CurrencyField';
 import { w } from './words';
 
@@ -38,7 +37,7 @@ const directions = enumeration({ sent: ['We paid', '我方付款'], received: ['
 interface Values {
   direction: Schema['PaymentDirection'];
   partner: string;
-  amount: string;
+  amount: number;
   currency?: string;
   reference: string;
   paid_on: string;
@@ -80,7 +79,7 @@ export function RecordPayment({
     http.POST('/v1/payments', {
       body: {
         ...values,
-        amount_micro: parseMicro(amount),
+        amount_micro: amount,
         currency: currency || undefined,
         reference: reference.trim(),
       },
@@ -96,7 +95,7 @@ export function RecordPayment({
         direction: 'sent',
         paid_on: dayjs().format('YYYY-MM-DD'),
         ...debt,
-        amount: debt && decimal(debt.micro),
+        amount: debt?.micro,
       }}
       onSubmit={record}
     >

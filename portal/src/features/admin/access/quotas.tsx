@@ -1,7 +1,6 @@
 /** The columns and the dialog for the quota of a project or of another region. */
 
 import { useQuery } from '@tanstack/react-query';
-import { Form, InputNumber } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { body, http, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
@@ -10,6 +9,7 @@ import { common } from '@/i18n/common';
 import type { Column } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { bytes, milli, MISSING, number } from '@/ui/format';
+import { NumberField } from '@/ui/NumberField';
 import { Facts, Meter } from '@/ui/Page';
 import { IN_ROW } from '@/ui/rowActions';
 import { IN_PROJECTS } from './permissions';
@@ -130,19 +130,24 @@ export function SetQuota({ kind, name, inRow = true }: Subject & { inRow?: boole
     >
       <div className="fields">
         {limits.map((limit) => (
-          <Form.Item key={limit.key} name={limit.key} label={t[limit.key]}>
-            <InputNumber
-              className="full-width"
-              min={0}
-              precision={limit.unit === 1 ? 0 : undefined}
-              placeholder={t.unlimited}
-              suffix={'suffix' in limit ? limit.suffix : undefined}
-            />
-          </Form.Item>
+          <NumberField
+            key={limit.key}
+            name={limit.key}
+            label={t[limit.key]}
+            decimals={limit.unit === 1 ? 0 : undefined}
+            placeholder={t.unlimited}
+            suffix={'suffix' in limit ? limit.suffix : undefined}
+          />
         ))}
-        <Form.Item name="weight" label={t.weight} extra={t.weightHint}>
-          <InputNumber className="full-width" min={1} max={10_000} precision={0} placeholder="1" />
-        </Form.Item>
+        <NumberField
+          name="weight"
+          label={t.weight}
+          extra={t.weightHint}
+          min={1}
+          max={10_000}
+          decimals={0}
+          placeholder="1"
+        />
       </div>
     </DialogButton>
   );

@@ -1,9 +1,10 @@
-import { Alert, Form, InputNumber } from 'antd';
+import { Alert } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, type Schema } from '@/api/client';
 import { labels, texts } from '@/i18n';
 import { DialogButton } from '@/ui/Dialog';
 import { number } from '@/ui/format';
+import { NumberField } from '@/ui/NumberField';
 import { Facts } from '@/ui/Page';
 import { Status } from '@/ui/Status';
 import { Described, NodeLines } from '../parts';
@@ -84,9 +85,7 @@ export function Verify(): ReactNode {
       onSubmit={verify}
       result={report}
     >
-      <Form.Item name="from" label={t.from} extra={t.fromHint}>
-        <InputNumber min={1} precision={0} placeholder="1" />
-      </Form.Item>
+      <NumberField name="from" label={t.from} extra={t.fromHint} min={1} decimals={0} placeholder="1" />
     </DialogButton>
   );
 }

@@ -1,6 +1,5 @@
 /** The pools of workers that order and release their own machines. */
 
-import { Form, InputNumber } from 'antd';
 import type { ReactNode } from 'react';
 import { api, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
@@ -10,8 +9,8 @@ import { Rows } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { dateTime, duration, number } from '@/ui/format';
-import { required } from '@/ui/forms';
 import { NodeDetail } from '@/ui/NodeDetail';
+import { NumberField } from '@/ui/NumberField';
 import { Facts, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
@@ -79,13 +78,9 @@ function actions({ pool, min, max, idle_s, ending }: Pool): ReactNode {
           onSubmit={save}
         >
           {(['min', 'max'] as const).map((name) => (
-            <Form.Item key={name} name={name} label={t[name]} rules={required()}>
-              <InputNumber min={0} precision={0} />
-            </Form.Item>
+            <NumberField key={name} name={name} label={t[name]} required decimals={0} />
           ))}
-          <Form.Item name="idle" label={t.idle} rules={required()}>
-            <InputNumber min={0} suffix={t.minutes} />
-          </Form.Item>
+          <NumberField name="idle" label={t.idle} required suffix={t.minutes} />
         </DialogButton>
         <DialogButton
           danger

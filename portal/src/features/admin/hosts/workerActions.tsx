@@ -1,6 +1,6 @@
 /** Inviting, draining and removing workers. */
 
-import { Button, Checkbox, Form, Input, InputNumber, Select } from 'antd';
+import { Button, Checkbox, Form, Input, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { body, http, type Schema } from '@/api/client';
@@ -12,6 +12,7 @@ import { CodeBlock } from '@/ui/Copy';
 import { DialogButton } from '@/ui/Dialog';
 import { dateTime } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { IN_ROW } from '@/ui/rowActions';
 
 const t = texts({
@@ -97,9 +98,7 @@ export function WorkerActions({ worker: { name, drained, runs } }: { worker: Sch
           button={IN_ROW}
           onSubmit={drain}
         >
-          <Form.Item name="minutes" label={t.deadline} extra={t.deadlineHint}>
-            <InputNumber className="full-width" min={0} precision={0} suffix={t.minutes} />
-          </Form.Item>
+          <NumberField name="minutes" label={t.deadline} extra={t.deadlineHint} decimals={0} suffix={t.minutes} />
         </DialogButton>
       )}
       {can('adapters') && (

@@ -1,10 +1,13 @@
 /** The controls of the scheduling policy. */
 
-import { InputNumber, Select, Slider } from 'antd';
+import { Select, Slider } from 'antd';
 import type { ReactNode } from 'react';
 import { choices, useRegionNames } from '@/api/choices';
 import { useAccess } from '@/api/session';
 import { pick, texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { NumberInput } from '@/ui/NumberField';
+import { problemOf } from '@/ui/numbers';
 import { Panel } from '@/ui/Page';
 import { useMembers } from '../members/roster';
 import { differences, SETTINGS, settingName, valueOf, WEIGHTS, type Key, type Policy, type Value } from './settings';
@@ -27,27 +30,52 @@ const t = texts({
   ],
 });
 
+/** What is in the number fields that have no valid number. */
+export type Invalid = Partial<Record<Key, string | null>>;
+
 interface Props {
   /** The policy that applies, to mark what differs from it. */
   current: Policy;
   draft: Policy;
+  invalid: Invalid;
   onChange: (key: Key, value: Value) => void;
+  onInvalid: (key: Key, text: string | null) => void;
 }
 
-function NumberInput({ setting, draft, onChange }: Omit<Props, 'current'> & { setting: Key }): ReactNode {
+function Amount({
+  setting,
+  draft,
+  invalid,
+  onChange,
+  onInvalid,
+}: Omit<Props, 'current'> & { setting: Key }): ReactNode {
   const { range: [min, max] = [0, 1000], unit: [name, size] = [undefined, 1] } = SETTINGS[setting];
+  // A finer step than the policy's own unit would be rounded away.
+  const rules = { min: min / size, max: max / size, decimals: Math.min(6, Math.floor(Math.log10(size))) };
+
+  const text = invalid[setting];
+  const value = text === undefined ? Number((Number(valueOf(draft, setting)) / size).toFixed(6)) : text;
+  const problem = value === null ? common.required : problemOf(value, rules);
+
   return (
-    <InputNumber
-      id={setting}
-      className="full-width"
-      controls={false}
-      min={min / size}
-      max={max / size}
-      precision={size === 1 ? 0 : undefined}
-      suffix={name && pick(name)}
-      value={Number((Number(valueOf(draft, setting)) / size).toPrecision(9))}
-      onChange={(value) => value !== null && onChange(setting, Math.round(value * size))}
-    />
+    <div>
+      <NumberInput
+        id={setting}
+        rules={rules}
+        suffix={name && pick(name)}
+        status={problem ? 'error' : undefined}
+        aria-invalid={Boolean(problem)}
+        value={value}
+        onChange={(next) =>
+          typeof next === 'number' ? onChange(setting, Math.round(next * size)) : onInvalid(setting, next)
+        }
+      />
+      {problem && (
+        <small className="field-problems" role="alert">
+          {problem}
+        </small>
+      )}
+    </div>
   );
 }
 
@@ -64,7 +92,7 @@ export function PolicyForm({ current, ...props }: Props): ReactNode {
     </label>
   );
   const about = (key: Key): ReactNode => <small className="muted">{pick(SETTINGS[key].about)}</small>;
-  const field = (key: Key, control: ReactNode = <NumberInput setting={key} {...props} />): ReactNode => (
+  const field = (key: Key, control: ReactNode = <Amount setting={key} {...props} />): ReactNode => (
     <div key={key} className="setting">
       {label(key)}
       {control}
@@ -102,7 +130,7 @@ export function PolicyForm({ current, ...props }: Props): ReactNode {
               value={Number(valueOf(draft, key))}
               onChange={(value) => onChange(key, value)}
             />
-            <NumberInput setting={key} {...props} />
+            <Amount setting={key} {...props} />
           </div>
         ))}
         <div className="fields settings after-weights">

@@ -9,7 +9,7 @@ import { DialogButton } from '@/ui/Dialog';
 import { dateTime } from '@/ui/format';
 import { Page, Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
-import { PolicyForm } from './PolicyForm';
+import { PolicyForm, type Invalid } from './PolicyForm';
 import { Changes, Preview, summary, usePreview } from './Preview';
 import './scheduling.css';
 import { differences, withEdits, type Edits } from './settings';
@@ -62,6 +62,8 @@ function Editor({ view }: { view: View }): ReactNode {
   const mayApply = useAccess().can('pools');
   // `base` is the revision that the user saw when they began.
   const [work, setWork] = useState<{ base: View; edits: Edits }>();
+  const [invalid, setInvalid] = useState<Invalid>({});
+  const hasInvalid = Object.values(invalid).some((text) => text !== undefined);
   const base = work?.base ?? view;
   const draft = withEdits(base.policy, work?.edits ?? {});
   const edited = differences(base.policy, draft).length > 0;
@@ -75,13 +77,17 @@ function Editor({ view }: { view: View }): ReactNode {
     const kept = differences(from.policy, withEdits(from.policy, edits)).map((key) => [key, edits[key]]);
     setWork(kept.length > 0 ? { base: from, edits: Object.fromEntries(kept) } : undefined);
   };
+  const discard = (): void => {
+    setWork(undefined);
+    setInvalid({});
+  };
   const apply = async (): Promise<void> => {
     store(await http.PUT(PATH, { body: { revision: base.revision, policy: draft } }));
-    setWork(undefined);
+    discard();
   };
   const reset = async (): Promise<void> => {
     store(await http.POST('/v1/scheduling-policy:reset', { body: { revision: view.revision } }));
-    setWork(undefined);
+    discard();
   };
 
   const resetButton = mayApply && view.overridden.length > 0 && (
@@ -103,14 +109,14 @@ function Editor({ view }: { view: View }): ReactNode {
   );
   const buttons = (
     <div className="row row-actions policy-buttons">
-      <Button onClick={() => setWork(undefined)}>{t.discard}</Button>
+      <Button onClick={discard}>{t.discard}</Button>
       {mayApply && (
         <DialogButton
           label={t.apply}
           title={t.applyTitle}
           description={t.applyEffect}
           done={t.applied}
-          button={{ type: 'primary', disabled: stale || !preview.current }}
+          button={{ type: 'primary', disabled: stale || hasInvalid || !preview.current }}
           onSubmit={apply}
         >
           <div className="stack">
@@ -135,7 +141,12 @@ function Editor({ view }: { view: View }): ReactNode {
         <PolicyForm
           current={base.policy}
           draft={draft}
-          onChange={(key, value) => edit(base, { ...work?.edits, [key]: value })}
+          invalid={invalid}
+          onChange={(key, value) => {
+            setInvalid({ ...invalid, [key]: undefined });
+            edit(base, { ...work?.edits, [key]: value });
+          }}
+          onInvalid={(key, text) => setInvalid({ ...invalid, [key]: text })}
         />
         <div className="policy-preview">
           <Panel title={t.preview} description={!mayApply && t.readOnly}>

@@ -1,7 +1,7 @@
 /** Credits all runs that were charged during an incident, after a preview. */
 
 import { useMutation } from '@tanstack/react-query';
-import { Alert, Button, Checkbox, Form, Input, InputNumber, Select } from 'antd';
+import { Alert, Button, Checkbox, Form, Input, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { choices, useRegionNames } from '@/api/choices';
 import { body, http, type Schema } from '@/api/client';
@@ -12,6 +12,7 @@ import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { number } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Facts } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
 import { Totals } from '../amounts';
@@ -93,9 +94,7 @@ function Fields(): ReactNode {
         <Form.Item name="partner" label={w.buyer}>
           <Select allowClear showSearch placeholder={common.all} options={choices(useRegionNames())} />
         </Form.Item>
-        <Form.Item name="percent" label={t.percent} rules={required()}>
-          <InputNumber className="full-width" min={0} max={100} suffix="%" />
-        </Form.Item>
+        <NumberField name="percent" label={t.percent} required max={100} suffix="%" />
       </div>
       <Form.Item name="whole_runs" valuePropName="checked">
         <Checkbox>{t.whole}</Checkbox>

@@ -10,8 +10,8 @@ import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
 import { IN_ROW } from '@/ui/rowActions';
-import { AmountField, parseMicro } from '../amounts';
-import { decimal, exact } from '../currency';
+import { AmountField } from '../amounts';
+import { exact } from '../currency';
 
 const t = texts({
   dispute: ['Dispute', '申请减免'],
@@ -45,7 +45,7 @@ const t = texts({
 export type Note = Schema['CreditNoteView'];
 
 interface Values {
-  amount: string;
+  amount: number;
   note: string;
 }
 
@@ -60,7 +60,7 @@ export function NoteField({ label, optional }: { label: string; optional?: boole
 export function DisputeReceipt({ receipt }: { receipt: Schema['ReceiptView'] }): ReactNode {
   const params = { path: { receipt: receipt.id } };
   const dispute = async ({ amount, note }: Values): Promise<void> => {
-    const request = { note, amount_micro: parseMicro(amount) };
+    const request = { note, amount_micro: amount };
     const { state } = await body(http.POST('/v1/receipts/{receipt}/dispute', { params, body: request }));
     // The node returns an identical earlier request instead of making a new one.
     if (state === 'rejected' || state === 'withdrawn')
@@ -72,7 +72,7 @@ export function DisputeReceipt({ receipt }: { receipt: Schema['ReceiptView'] }):
       title={t.disputeTitle}
       description={t.disputeEffect(receipt.provider)}
       done={t.disputed}
-      initialValues={{ amount: decimal(receipt.amount_micro) }}
+      initialValues={{ amount: receipt.amount_micro }}
       onSubmit={dispute}
     >
       <AmountField label={t.credit} currency={receipt.currency} />
@@ -92,7 +92,7 @@ export function Decisions({ note }: { note: Note }): ReactNode {
   const approve = ({ amount, note: reply }: Values): Promise<unknown> =>
     http.POST('/v1/credit-notes/{note}/approve', {
       params,
-      body: { amount_micro: parseMicro(amount), note: reply || undefined },
+      body: { amount_micro: amount, note: reply || undefined },
     });
   return (
     <>
@@ -102,7 +102,7 @@ export function Decisions({ note }: { note: Note }): ReactNode {
           title={t.approveTitle}
           description={t.approveEffect(buyer, exact(amount_micro, currency))}
           button={IN_ROW}
-          initialValues={{ amount: decimal(amount_micro) }}
+          initialValues={{ amount: amount_micro }}
           onSubmit={approve}
         >
           <AmountField label={t.credit} currency={currency} />

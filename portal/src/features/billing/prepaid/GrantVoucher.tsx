@@ -5,7 +5,7 @@ import { http } from '@/api/client';
 import { texts } from '@/i18n';
 import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
-import { AmountField, parseMicro } from '../amounts';
+import { AmountField } from '../amounts';
 import { CurrencyField } from '../CurrencyField';
 import { w } from '../words';
 import { HolderField, holderOf } from './holder';
@@ -25,10 +25,10 @@ const t = texts({
   zone: ['In the billing time zone.', '按计费时区。'],
 });
 
-type Values = Record<'id' | 'holder' | 'issuer' | 'amount' | 'currency' | 'expires', string>;
+type Values = Record<'id' | 'holder' | 'issuer' | 'currency' | 'expires', string> & { amount: number };
 
 function grant({ holder, amount, ...values }: Values): Promise<unknown> {
-  return http.POST('/v1/vouchers', { body: { ...values, ...holderOf(holder), amount_micro: parseMicro(amount) } });
+  return http.POST('/v1/vouchers', { body: { ...values, ...holderOf(holder), amount_micro: amount } });
 }
 
 export function GrantVoucher(): ReactNode {

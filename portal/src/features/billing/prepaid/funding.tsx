@@ -1,6 +1,6 @@
 /** The dialogs that pay money into a prepaid account and set its credit limit. */
 
-import { Checkbox, Form, Input, InputNumber } from 'antd';
+import { Checkbox, Form, Input } from 'antd';
 import type { ReactNode } from 'react';
 import { useCurrencies } from '@/api/choices';
 import { http, type Schema } from '@/api/client';
@@ -8,9 +8,9 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { IN_ROW } from '@/ui/rowActions';
-import { AmountField, parseMicro, parseSignedMicro } from '../amounts';
-import { decimal } from '../currency';
+import { AmountField } from '../amounts';
 import { CurrencyField } from '../CurrencyField';
 import { w } from '../words';
 import { HolderField, holderKey, holderOf } from './holder';
@@ -41,7 +41,7 @@ type Account = Schema['PrepaidView'];
 interface Values {
   holder: string;
   currency: string;
-  amount: string;
+  amount: number;
 }
 
 /** With `account`, the button is for its row. */
@@ -68,7 +68,7 @@ function AccountFields({ account, project }: Props): ReactNode {
 export function TopUp(props: Props): ReactNode {
   const save = ({ holder, currency, amount, reference }: Values & { reference: string }): Promise<unknown> =>
     http.POST('/v1/prepaid:top-up', {
-      body: { ...holderOf(holder), currency, amount_micro: parseSignedMicro(amount), reference: reference.trim() },
+      body: { ...holderOf(holder), currency, amount_micro: amount, reference: reference.trim() },
     });
   return (
     <DialogButton
@@ -98,9 +98,7 @@ function LimitFields(): ReactNode {
       {!unlimited && (
         <div className="fields">
           <AmountField label={t.credit} extra={t.advance} />
-          <Form.Item name="hours" label={t.notice}>
-            <InputNumber className="full-width" min={0} suffix={t.hours} placeholder={t.unchanged} />
-          </Form.Item>
+          <NumberField name="hours" label={t.notice} suffix={t.hours} placeholder={t.unchanged} />
         </div>
       )}
     </>
@@ -114,7 +112,7 @@ export function SetLimit(props: Props): ReactNode {
       body: {
         ...holderOf(values.holder),
         currency: values.currency,
-        credit_limit_micro: values.unlimited ? null : parseMicro(values.amount),
+        credit_limit_micro: values.unlimited ? null : values.amount,
         notice_s: values.hours == null ? undefined : Math.round(values.hours * 3600),
       },
     });
@@ -128,7 +126,7 @@ export function SetLimit(props: Props): ReactNode {
       button={account && IN_ROW}
       initialValues={{
         ...useInitial(props),
-        amount: limit == null ? undefined : decimal(limit),
+        amount: limit ?? undefined,
         hours: account && account.notice_s / 3600,
       }}
       onSubmit={save}

@@ -2,7 +2,7 @@
 
 import { DeleteOutlined, PlusOutlined } from '@ant-design/icons';
 import { useMutation, useQuery } from '@tanstack/react-query';
-import { AutoComplete, Button, Form, Input, InputNumber, Select } from 'antd';
+import { AutoComplete, Button, Form, Input, Select } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { useNavigate, useParams } from 'react-router';
 import { api, body, http, type Schema } from '@/api/client';
@@ -10,6 +10,7 @@ import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { required, showFieldErrors } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Page, Panel } from '@/ui/Page';
 import { ErrorAlert, Loaded } from '@/ui/states';
 import { nameOf, useTable, type Entry, type Table } from '../codes';
@@ -54,9 +55,7 @@ function Chips({ locked }: { locked: boolean }): ReactNode {
               <Form.Item name={[name, 'model']} label={fieldLabel('chip_model')} rules={required()}>
                 <CodeSelect table="chips" keep={(chip) => chip.kind !== 'CPU'} disabled={locked} />
               </Form.Item>
-              <Form.Item name={[name, 'count']} label={t.quantity} rules={required()}>
-                <InputNumber min={1} precision={0} style={{ width: '100%' }} />
-              </Form.Item>
+              <NumberField name={[name, 'count']} label={t.quantity} required min={1} decimals={0} />
               <Form.Item label=" ">
                 <Button icon={<DeleteOutlined aria-hidden />} disabled={locked} onClick={() => remove(name)}>
                   {common.remove}
@@ -119,7 +118,9 @@ function Editor({
       {control}
     </Form.Item>
   );
-  const count = <InputNumber min={1} precision={0} style={{ width: '100%' }} />;
+  const count = (name: string): ReactNode => (
+    <NumberField name={name} label={fieldLabel(name)} required min={1} decimals={0} />
+  );
   const edited = (): void => [preview, save].forEach((mutation) => mutation.reset());
 
   return (
@@ -154,10 +155,10 @@ function Editor({
         <div className="fields">
           {field('server_type', <CodeSelect table="server_types" disabled={locked} />)}
           {field('cpu_model', <CodeSelect table="chips" keep={(chip) => chip.kind === 'CPU'} disabled={locked} />)}
-          {field('cores', count)}
+          {count('cores')}
           {field('memory', <Input placeholder="2048 GiB" />, false)}
           {field('server_storage', <Input placeholder="30 TB" />, false)}
-          {field('servers', count)}
+          {count('servers')}
         </div>
       </Panel>
       <Panel title={partLabel('z')} description={t.pathHelp}>

@@ -1,7 +1,7 @@
 /** The dialogs that create and resize a machine. Both show the node's price before they order. */
 
 import { useQuery } from '@tanstack/react-query';
-import { Form, Input, InputNumber, Select } from 'antd';
+import { Form, Input, Select } from 'antd';
 import { useEffect, useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { body, http, type Schema } from '@/api/client';
@@ -12,6 +12,7 @@ import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { duration } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Facts } from '@/ui/Page';
 import { IN_ROW } from '@/ui/rowActions';
 import { ErrorAlert } from '@/ui/states';
@@ -173,15 +174,15 @@ function SizeFields({ current }: { current?: Machine['size'] }): ReactNode {
       <Form.Item name="gpus" label={words.chips}>
         <Input autoComplete="off" placeholder={current ? String(current.chip_milli / 1000) : 'H800:8'} />
       </Form.Item>
-      <Form.Item name="cores" label={words.cores}>
-        <InputNumber className="full-width" min={1} placeholder={hint(current?.cpu_milli, 1000)} />
-      </Form.Item>
-      <Form.Item name="memory" label={words.memory}>
-        <InputNumber className="full-width" min={0.25} suffix="GiB" placeholder={hint(current?.memory_bytes, GIB)} />
-      </Form.Item>
-      <Form.Item name="disk" label={t.disk}>
-        <InputNumber className="full-width" min={1} suffix="GiB" placeholder={hint(current?.storage_bytes, GIB)} />
-      </Form.Item>
+      <NumberField name="cores" label={words.cores} min={1} placeholder={hint(current?.cpu_milli, 1000)} />
+      <NumberField
+        name="memory"
+        label={words.memory}
+        min={0.25}
+        suffix="GiB"
+        placeholder={hint(current?.memory_bytes, GIB)}
+      />
+      <NumberField name="disk" label={t.disk} min={1} suffix="GiB" placeholder={hint(current?.storage_bytes, GIB)} />
     </div>
   );
 }

@@ -1,6 +1,6 @@
 /** The dialog that provisions a machine by an operation: in a server class of this region, with its own user data. */
 
-import { Form, Input, InputNumber, Select } from 'antd';
+import { Form, Input, Select } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { http, idempotencyKey, type Schema } from '@/api/client';
@@ -10,6 +10,7 @@ import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { duration, money } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { GIB, words } from './machine';
 
 const t = texts({
@@ -56,15 +57,6 @@ interface Values {
   user_data?: string;
 }
 
-function Amount(props: { name: string; label: string; min: number; max?: number; suffix?: string }): ReactNode {
-  const { name, label, ...input } = props;
-  return (
-    <Form.Item name={name} label={label} rules={required()}>
-      <InputNumber className="full-width" precision={0} {...input} />
-    </Form.Item>
-  );
-}
-
 function terms({ pool, server }: Kind): string {
   const rates = pool.class_prices?.[server.name] ?? pool;
   const price = (micro: number): string => money(micro, pool.currency);
@@ -88,11 +80,33 @@ function Fields({ kinds, projects }: { kinds: Kind[]; projects: string[] }): Rea
         <Select showSearch options={choices(kinds.map((one) => one.key))} />
       </Form.Item>
       <div className="fields">
-        <Amount name="cores" label={words.cores} min={1} max={most && most.cpu_milli / 1000} />
-        <Amount name="memory" label={words.memory} min={1} max={most && most.memory_bytes / GIB} suffix="GiB" />
-        <Amount name="storage" label={t.storage} min={0} max={most && most.storage_bytes / GIB} suffix="GiB" />
+        <NumberField
+          required
+          decimals={0}
+          name="cores"
+          label={words.cores}
+          min={1}
+          max={most && most.cpu_milli / 1000}
+        />
+        <NumberField
+          required
+          decimals={0}
+          name="memory"
+          label={words.memory}
+          min={1}
+          max={most && most.memory_bytes / GIB}
+          suffix="GiB"
+        />
+        <NumberField
+          required
+          decimals={0}
+          name="storage"
+          label={t.storage}
+          max={most && most.storage_bytes / GIB}
+          suffix="GiB"
+        />
         {most && most.chip_milli > 0 && (
-          <Amount name="chips" label={words.chips} min={0} max={most.chip_milli / 1000} />
+          <NumberField required decimals={0} name="chips" label={words.chips} max={most.chip_milli / 1000} />
         )}
       </div>
       <Form.Item name="image" label={words.image}>

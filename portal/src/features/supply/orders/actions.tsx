@@ -1,6 +1,6 @@
 /** The actions that the node offers on an order. */
 
-import { Button, Form, Input, InputNumber } from 'antd';
+import { Button, Form, Input } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, type Schema } from '@/api/client';
 import { texts } from '@/i18n';
@@ -8,6 +8,7 @@ import { useAction } from '@/ui/actions';
 import { CodeBlock } from '@/ui/Copy';
 import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Facts } from '@/ui/Page';
 import { ReasonField, words } from '../shared';
 import type { Order } from './labels';
@@ -78,9 +79,7 @@ function Deliver({ order }: { order: Order }): ReactNode {
         <Form.Item name="host" label={t.host} rules={required()}>
           <Input />
         </Form.Item>
-        <Form.Item name="port" label={t.port}>
-          <InputNumber min={1} max={65535} placeholder="22" style={{ width: '100%' }} />
-        </Form.Item>
+        <NumberField name="port" label={t.port} min={1} max={65535} placeholder="22" decimals={0} />
         <Form.Item name="user" label={t.user} rules={required()}>
           <Input autoComplete="off" />
         </Form.Item>

@@ -1,7 +1,7 @@
 /** The share of a partner's revenue that its sponsor keeps. */
 
 import { useQuery } from '@tanstack/react-query';
-import { AutoComplete, Form, InputNumber, Select } from 'antd';
+import { AutoComplete, Form, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { http } from '@/api/client';
@@ -13,7 +13,7 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Rows } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
-import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Panel } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 
@@ -45,9 +45,7 @@ function Fields({ pools }: { pools: string[] }): ReactNode {
   const later = Array.from({ length: 24 }, (_, count) => monthAgo(-1 - count));
   return (
     <div className="fields">
-      <Form.Item name="percent" label={t.margin} rules={required()}>
-        <InputNumber className="full-width" min={0} max={100} suffix="%" />
-      </Form.Item>
+      <NumberField name="percent" label={t.margin} required max={100} scale={6} suffix="%" />
       <Form.Item name="from" label={t.from}>
         <Select allowClear placeholder={t.current} options={choices(later, monthName)} />
       </Form.Item>
@@ -69,7 +67,7 @@ export function Margins({ partner, pools }: { partner: string; pools: string[] }
   const save = ({ percent, from, pool }: Values): Promise<unknown> =>
     http.POST('/v1/partners/{partner}/margins', {
       params: { path },
-      body: { percent_micro: Math.round(percent * 1e6), from, pool: pool || undefined },
+      body: { percent_micro: percent, from, pool: pool || undefined },
     });
   const set = can('settle') && (
     <DialogButton label={t.set} title={t.set} description={t.effect} confirm={common.save} onSubmit={save}>

@@ -6,8 +6,8 @@ import type { ReactNode } from 'react';
 import { http, type Schema } from '@/api/client';
 import { allPages } from '@/api/lists';
 import { useAccess } from '@/api/session';
-import { AmountField, parseSignedMicro } from '@/features/billing/amounts';
-import { decimal, exact, round } from '@/features/billing/currency';
+import { AmountField } from '@/features/billing/amounts';
+import { exact, round } from '@/features/billing/currency';
 import { CurrencyField } from '@/features/billing/CurrencyField';
 import { w } from '@/features/billing/words';
 import { texts } from '@/i18n';
@@ -31,7 +31,7 @@ const t = texts({
 });
 
 interface Values {
-  amount: string;
+  amount: number;
   currency: string;
   reference: string;
   paid_on?: string;
@@ -49,14 +49,14 @@ export function Payouts({ partner, owed }: { partner: string; owed?: Schema['Par
   const save = ({ amount, paid_on, ...values }: Values): Promise<unknown> =>
     http.POST('/v1/partners/{partner}/payouts', {
       params: { path },
-      body: { ...values, amount_micro: parseSignedMicro(amount), paid_on: paid_on || undefined },
+      body: { ...values, amount_micro: amount, paid_on: paid_on || undefined },
     });
   const record = can('settle') && (
     <DialogButton
       label={t.record}
       title={t.record}
       description={t.effect}
-      initialValues={owed && { currency: owed.currency, amount: decimal(round(owed.balance_micro, owed.currency)) }}
+      initialValues={owed && { currency: owed.currency, amount: round(owed.balance_micro, owed.currency) }}
       onSubmit={save}
     >
       <div className="fields">

@@ -1,13 +1,13 @@
 /** The button that gives a waiting or running task more time, with the quote for it. */
 
-import { Alert, Button, Form, InputNumber } from 'antd';
+import { Alert, Button } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { body, http, type Schema } from '@/api/client';
 import { roundedUp } from '@/features/billing/currency';
 import { quoted, QuotedDialog, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { duration } from '@/ui/format';
-import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { usePurchase } from '../document';
 import type { Task } from '../task';
 
@@ -68,9 +68,7 @@ function ExtendDialog({ id, limitS, onClose }: { id: string; limitS: number; onC
         <Alert showIcon type={effect === 'further_run' ? 'warning' : 'success'} title={t[effect]} description={cause} />
       )}
     >
-      <Form.Item name="hours" label={t.hours} rules={required()}>
-        <InputNumber min={0.1} suffix={t.unit} />
-      </Form.Item>
+      <NumberField name="hours" label={t.hours} required min={0.1} suffix={t.unit} />
     </QuotedDialog>
   );
 }

@@ -1,16 +1,14 @@
 /** The warning that a task's quote is too low, with the button that raises it. */
 
-import { Alert, Form, InputNumber } from 'antd';
+import { Alert } from 'antd';
 import type { ReactNode } from 'react';
 import { api, http, POLL } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { roundedUp } from '@/features/billing/currency';
 import { texts } from '@/i18n';
 import { DialogButton } from '@/ui/Dialog';
-import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import type { Task } from '../task';
-
-const MICRO = 1_000_000;
 
 const t = texts({
   tooLow: [
@@ -37,7 +35,7 @@ export function QuoteWarning({ task }: { task: Task }): ReactNode {
   const raise = (total: number): Promise<unknown> =>
     http.POST('/v1/tasks/{id}/raise', {
       ...target,
-      body: { to: { currency, total_micro: Math.round(total * MICRO) } },
+      body: { to: { currency, total_micro: total } },
     });
   const button = access.can('submit', task.project) && (
     <DialogButton<{ total: number }, unknown>
@@ -45,12 +43,10 @@ export function QuoteWarning({ task }: { task: Task }): ReactNode {
       title={t.raise}
       description={t.effect}
       done={t.raised}
-      initialValues={{ total: total_micro / MICRO }}
+      initialValues={{ total: total_micro }}
       onSubmit={({ total }) => raise(total)}
     >
-      <Form.Item name="total" label={task.array ? t.each : t.total} rules={required()}>
-        <InputNumber min={0.01} suffix={currency} />
-      </Form.Item>
+      <NumberField name="total" label={task.array ? t.each : t.total} required min={0.01} scale={6} suffix={currency} />
     </DialogButton>
   );
   return <Alert showIcon type="warning" title={t.tooLow(roundedUp(total_micro, currency))} action={button} />;

@@ -1,7 +1,7 @@
 /** The keys with which programs call a service. */
 
 import { useQuery } from '@tanstack/react-query';
-import { Form, Input, InputNumber } from 'antd';
+import { Form, Input } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, type Schema } from '@/api/client';
 import { texts } from '@/i18n';
@@ -11,6 +11,7 @@ import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { MISSING } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
@@ -77,9 +78,7 @@ export function Keys({ service }: { service: Service }): ReactNode {
       <Form.Item name="name" label={common.name} rules={required()}>
         <Input autoComplete="off" spellCheck={false} />
       </Form.Item>
-      <Form.Item name="days" label={t.days} extra={t.never}>
-        <InputNumber min={0.01} suffix={t.unit} />
-      </Form.Item>
+      <NumberField name="days" label={t.days} extra={t.never} min={0.01} suffix={t.unit} />
     </DialogButton>
   );
   return (

@@ -1,7 +1,7 @@
 /** One service: its replicas and traffic, and a box to try its model. */
 
 import { keepPreviousData, useQuery } from '@tanstack/react-query';
-import { Alert, Button, Form, InputNumber } from 'antd';
+import { Alert, Button, Form } from 'antd';
 import type { ReactNode } from 'react';
 import { Link, useNavigate, useParams } from 'react-router';
 import { body, http, POLL, type Schema } from '@/api/client';
@@ -13,8 +13,9 @@ import { Rows } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { MISSING, money } from '@/ui/format';
-import { required } from '@/ui/forms';
 import { NodeNote } from '@/ui/NodeDetail';
+import { NumberField } from '@/ui/NumberField';
+import type { Entered } from '@/ui/numbers';
 import { Facts, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
@@ -82,15 +83,17 @@ function listOf({ project }: Service): string {
 }
 
 function ScaledPrice({ service }: { service: Service }): ReactNode {
-  const replicas = Form.useWatch<number | null>('max_replicas') ?? service.spec.max_replicas;
+  const entered = Form.useWatch<Entered>('max_replicas');
+  const replicas = typeof entered === 'number' ? entered : undefined;
   const { headers, params } = target(service);
   const estimate = useQuery({
     queryKey: ['service-estimate', service.project, service.name, replicas],
     queryFn: () =>
       body(http.GET('/v1/services/{service}/estimate', { headers, params: { ...params, query: { replicas } } })),
+    enabled: replicas !== undefined,
     placeholderData: keepPreviousData,
   });
-  return <Estimate query={estimate} />;
+  return replicas !== undefined && <Estimate query={estimate} />;
 }
 
 function Actions({ service }: { service: Service }): ReactNode {
@@ -111,12 +114,8 @@ function Actions({ service }: { service: Service }): ReactNode {
           initialValues={{ min_replicas: spec.min_replicas, max_replicas: spec.max_replicas }}
           onSubmit={(range) => http.POST('/v1/services/{service}/scale', { ...target(service), body: range })}
         >
-          <Form.Item name="min_replicas" label={t.min} rules={required()}>
-            <InputNumber min={0} max={REPLICAS_MAX} precision={0} />
-          </Form.Item>
-          <Form.Item name="max_replicas" label={t.max} rules={required()}>
-            <InputNumber min={0} max={REPLICAS_MAX} precision={0} />
-          </Form.Item>
+          <NumberField name="min_replicas" label={t.min} required max={REPLICAS_MAX} decimals={0} />
+          <NumberField name="max_replicas" label={t.max} required max={REPLICAS_MAX} decimals={0} />
           <ScaledPrice service={service} />
         </DialogButton>
       )}

@@ -1,7 +1,7 @@
 /** A project's lasting volumes. */
 
 import { keepPreviousData, useQuery } from '@tanstack/react-query';
-import { Form, Input, InputNumber, Select } from 'antd';
+import { Form, Input, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
@@ -11,7 +11,7 @@ import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { bytes, money } from '@/ui/format';
-import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { ErrorAlert, Notice } from '@/ui/states';
@@ -131,11 +131,7 @@ function Copies({ volume: { protection } }: { volume: Volume }): ReactNode {
 }
 
 function Size({ min }: { min: number }): ReactNode {
-  return (
-    <Form.Item name="gib" label={t.size} rules={required()}>
-      <InputNumber min={min} suffix="GiB" />
-    </Form.Item>
-  );
+  return <NumberField name="gib" label={t.size} required min={min} suffix="GiB" />;
 }
 
 /** The fields of a new volume, and its price once they are valid. */

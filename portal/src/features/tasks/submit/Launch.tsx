@@ -1,11 +1,11 @@
 /** The last step for a workspace or a service: its price, and the button that starts it. */
 
-import { App, Form, InputNumber } from 'antd';
+import { App } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, send, type Schema } from '@/api/client';
 import { quoted, QuotedButton, type Quote, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
-import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Warning } from './Cautions';
 import type { Draft } from './draft';
 
@@ -78,12 +78,8 @@ export function LaunchWorkspace({ draft, project, disabled, onStarted }: LaunchP
       initialValues={HOME}
       ask={ask}
     >
-      <Form.Item name="gib" label={t.size} rules={required()}>
-        <InputNumber min={0.001} suffix="GiB" />
-      </Form.Item>
-      <Form.Item name="idle" label={t.idle} extra={t.never} rules={required()}>
-        <InputNumber min={0} suffix={t.minutes} />
-      </Form.Item>
+      <NumberField name="gib" label={t.size} required min={0.001} suffix="GiB" />
+      <NumberField name="idle" label={t.idle} extra={t.never} required suffix={t.minutes} />
     </QuotedButton>
   );
 }

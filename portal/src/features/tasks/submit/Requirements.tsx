@@ -8,6 +8,8 @@ import { useNames } from '@/features/resources/codes';
 import { offersOf, priceRange, startOf } from '@/features/resources/offers';
 import { labels, texts } from '@/i18n';
 import { milli as chipCount } from '@/ui/format';
+import { NumberInput } from '@/ui/NumberField';
+import { problemOf, type Entered } from '@/ui/numbers';
 import { useMembers, useRegions } from '../choices';
 import { Field, ListField, SelectField, TextField, useEditor, useTyped } from './fields';
 import type { Kind } from './kinds';
@@ -59,10 +61,6 @@ const t = texts({
   deadline: ['Deadline after submission', '提交后的完成期限'],
   priority: ['Priority, 0 to 100', '优先级（0 至 100）'],
   attempts: ['Attempts', '最多尝试次数'],
-  decimal: [
-    (digits: number) => `Enter a number with at most ${digits} decimals, such as 1.5.`,
-    (digits: number) => `请输入最多 ${digits} 位小数的数字，例如 1.5。`,
-  ],
   notify: ['Notify', '通知对象'],
   notifyHint: ['Mail addresses, or secrets with the URL of a chat robot.', '邮箱地址，或保存群机器人地址的密钥。'],
   budget: ['Budget', '预算'],
@@ -88,12 +86,6 @@ const capacityLabel = labels({
   auto: ['Spot where that is safe', '条件允许时使用抢占式'],
 });
 
-/** Reads `12.5` as 1250 if `decimals` is 2. Other text stays text, by a space at its end, for the node to refuse. */
-function scale(text: string, decimals: number): number | string {
-  const [, whole, fraction = ''] = /^\s*(\d{1,12})(?:\.(\d*))?\s*$/.exec(text) ?? [];
-  return whole && fraction.length <= decimals ? Number(whole + fraction.padEnd(decimals, '0')) : `${text.trim()} `;
-}
-
 /** A decimal that the document has as an integer of smaller units. */
 function DecimalField(props: {
   field: string;
@@ -104,29 +96,21 @@ function DecimalField(props: {
   stored: string;
   onChange: (value: number | string | undefined) => void;
 }): ReactNode {
-  const read = (typed: string): number | string | undefined =>
-    typed.trim() ? scale(typed, props.decimals) : undefined;
-  const show = (stored: string): string => (/^\d+$/.test(stored) ? `${Number(stored) / 10 ** props.decimals}` : stored);
-  const [text, setText] = useTyped(show(props.stored), (typed) => show(`${read(typed) ?? ''}`));
-  const type = (typed: string): void => {
-    setText(typed);
-    props.onChange(read(typed));
-  };
+  const rules = { scale: props.decimals };
+  const value = /^\d+$/.test(props.stored) ? Number(props.stored) : props.stored.trim() || null;
+  // Other text stays text, by a space at its end, for the node to refuse.
+  const change = (next: Entered): void => props.onChange(typeof next === 'string' ? `${next} ` : (next ?? undefined));
+
   return (
-    <Field
-      field={props.field}
-      label={props.label}
-      error={typeof read(text) === 'string' ? t.decimal(props.decimals) : undefined}
-    >
+    <Field field={props.field} label={props.label} error={problemOf(value, rules)}>
       {(control) => (
-        <Input
+        <NumberInput
           {...control}
-          inputMode="decimal"
-          autoComplete="off"
+          rules={rules}
           disabled={props.disabled}
           placeholder={props.placeholder}
-          value={text}
-          onChange={(event) => type(event.target.value)}
+          value={value}
+          onChange={change}
         />
       )}
     </Field>

@@ -1,7 +1,7 @@
 /** A project's workspaces. */
 
 import { useQuery } from '@tanstack/react-query';
-import { Button, Form, Input, InputNumber } from 'antd';
+import { Button, Form, Input } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { Link, useNavigate } from 'react-router';
 import { body, http, idempotencyKey, POLL, type Schema } from '@/api/client';
@@ -13,8 +13,8 @@ import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { duration } from '@/ui/format';
-import { required } from '@/ui/forms';
 import { NodeNote } from '@/ui/NodeDetail';
+import { NumberField } from '@/ui/NumberField';
 import { Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
@@ -95,9 +95,7 @@ function ResourceFields({ stopped }: { stopped: boolean }): ReactNode {
             <Input autoComplete="off" spellCheck={false} />
           </Form.Item>
         ))}
-      <Form.Item name="idle" label={t.idle} extra={t.never} rules={required()}>
-        <InputNumber min={0} suffix={t.minutes} />
-      </Form.Item>
+      <NumberField name="idle" label={t.idle} extra={t.never} required suffix={t.minutes} />
     </>
   );
 }
@@ -134,9 +132,7 @@ function Actions({ workspace }: { workspace: Workspace }): ReactNode {
           initialValues={{ hours: 24 }}
           ask={({ hours }) => quoteExtension(Math.round(hours * 3600))}
         >
-          <Form.Item name="hours" label={t.by} rules={required()}>
-            <InputNumber min={0.01} suffix={t.hours} />
-          </Form.Item>
+          <NumberField name="hours" label={t.by} required min={0.01} suffix={t.hours} />
         </QuotedButton>
       )}
       {maySubmit && stops_in_s != null && stops_in_s !== time_left_s && (
