@@ -3,10 +3,10 @@ import { call, SHORT_LOGS } from './ring';
 
 test('an array with a secret survives the form, shows its elements, and can be edited again', async ({ page }) => {
   await openAs(page, 'admin', '/admin/projects?tab=secrets');
-  await page.getByRole('button', { name: 'Set secret' }).click();
+  await page.getByRole('button', { name: 'Add secret' }).click();
   await page.getByRole('dialog').getByLabel('Name').fill('SWEEP_TOKEN');
   await page.getByRole('dialog').getByLabel('Value').fill('open sesame');
-  await page.getByRole('dialog').getByRole('button', { name: 'Set secret' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Add secret' }).click();
   await expect(page.getByRole('cell', { name: 'SWEEP_TOKEN' })).toBeVisible();
 
   await page.goto('/tasks/new?mode=yaml');

@@ -24,3 +24,6 @@ export class ApiError extends Error {
     return this.code === 'offline' || this.problem.retryable === true;
   }
 }
+
+/** A refusal that the portal words itself, in the user's language. */
+export class Refusal extends Error {}

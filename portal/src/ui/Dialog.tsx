@@ -2,13 +2,17 @@
 
 import { useMutation } from '@tanstack/react-query';
 import { App, Button, Form, Modal, type ButtonProps } from 'antd';
-import { useEffect, useId, useState, type ReactNode } from 'react';
+import { useContext, useEffect, useId, useState, type ReactNode } from 'react';
 import { common } from '@/i18n/common';
 import { showFieldErrors } from './forms';
+import { ProjectContext } from './project';
 import { ErrorAlert } from './states';
+import { Chip } from './Status';
 
 export interface DialogProps<Values, Result> {
   title: string;
+  /** The project that it writes to, unless a `ProjectContext` or one of its fields names that. */
+  project?: string | null;
   /** What will happen, and whether it can be undone. */
   description?: ReactNode;
   /** The verb on the confirming button. */
@@ -48,6 +52,13 @@ export function Dialog<Values, Result>(props: DialogProps<Values, Result> & { on
       onClose();
     },
   });
+  const surrounding = useContext(ProjectContext);
+  const project = props.project ?? surrounding;
+  const heading = (
+    <>
+      {title} {project && <Chip>{`${common.project} ${project}`}</Chip>}
+    </>
+  );
   const outcome = submit.isSuccess && result?.(submit.data);
   const footer = (
     <>
@@ -67,7 +78,7 @@ export function Dialog<Values, Result>(props: DialogProps<Values, Result> & { on
     </>
   );
   return (
-    <Modal open title={title} width={width} footer={footer} mask={{ closable: false }} onCancel={onClose}>
+    <Modal open title={heading} width={width} footer={footer} mask={{ closable: false }} onCancel={onClose}>
       {outcome || (
         <div className="stack dialog">
           {description && <div className="muted">{description}</div>}

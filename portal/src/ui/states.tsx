@@ -4,7 +4,7 @@ import { CompassOutlined, InboxOutlined, LockOutlined, WarningOutlined } from '@
 import { Alert, Button, Skeleton } from 'antd';
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
-import { ApiError } from '@/api/error';
+import { ApiError, Refusal } from '@/api/error';
 import { pageNamedIn, reasonPage } from '@/app/manual';
 import { language, texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -78,12 +78,15 @@ export function NotFound(): ReactNode {
 }
 
 export function errorTitle(error: unknown): string {
+  if (error instanceof Refusal) return error.message;
   if (!(error instanceof ApiError)) return t.failed;
   return error.problem.reason ? reasonTitle(error.problem.reason) : problemTitle(error.code);
 }
 
 /** The node's own words about an error, which are in English, with the next step and its page of the manual. */
 export function ErrorDetail({ error }: { error: unknown }): ReactNode {
+  if (error instanceof Refusal) return null;
+
   const problem = error instanceof ApiError ? error.problem : {};
   const detail = error instanceof Error ? error.message : String(error);
   const fields = problem.field_errors?.filter(({ message }) => !detail.includes(message)) ?? [];
@@ -120,7 +123,14 @@ export function ErrorDetail({ error }: { error: unknown }): ReactNode {
 /** An error inside a form. Renders nothing without one. */
 export function ErrorAlert({ error }: { error: unknown }): ReactNode {
   if (!error) return null;
-  return <Alert type="error" showIcon title={errorTitle(error)} description={<ErrorDetail error={error} />} />;
+  return (
+    <Alert
+      type="error"
+      showIcon
+      title={errorTitle(error)}
+      description={!(error instanceof Refusal) && <ErrorDetail error={error} />}
+    />
+  );
 }
 
 /** An error in place of data. */

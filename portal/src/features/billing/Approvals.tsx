@@ -5,6 +5,7 @@ import { Form, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { choices, useCurrencies, useProjectNames } from '@/api/choices';
 import { api, http, POLL, type Schema } from '@/api/client';
+import { refuseExisting } from '@/api/create';
 import { useAccess } from '@/api/session';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -77,7 +78,7 @@ function Decisions({ approval }: { approval: Approval }): ReactNode {
   const isOwn = requested_by === user;
   const mayDecide = !isOwn && (can('settle') || can('grant', project));
   const target = { params: { path: { approval: id } } };
-  const dialog = { title: `${kindLabel(kind)} ${name}`, description: costsInWords(costs), button: IN_ROW };
+  const dialog = { title: `${kindLabel(kind)} ${name}`, project, description: costsInWords(costs), button: IN_ROW };
   return (
     <>
       {mayDecide && (
@@ -99,16 +100,36 @@ function Decisions({ approval }: { approval: Approval }): ReactNode {
   );
 }
 
+interface Rule {
+  project: string;
+  currency: string;
+  amount: number;
+}
+
+function saveRule({ amount, ...path }: Rule): Promise<unknown> {
+  return http.PUT(THRESHOLD, { params: { path }, body: { above_micro: amount } });
+}
+
+async function addRule(rule: Rule): Promise<unknown> {
+  const { project, currency } = rule;
+  await refuseExisting(
+    `${project} · ${currency}`,
+    (query) => http.GET('/v1/approval-thresholds', { params: { query } }),
+    (other) => other.project === project && other.currency === currency,
+  );
+  return saveRule(rule);
+}
+
 function RequireApproval(): ReactNode {
   const projects = useProjectNames();
   const [currency] = useCurrencies();
   return (
-    <DialogButton<{ project: string; currency: string; amount: number }, unknown>
+    <DialogButton<Rule, unknown>
       label={t.require}
       title={t.require}
       description={t.requireEffect}
       initialValues={{ currency }}
-      onSubmit={({ amount, ...path }) => http.PUT(THRESHOLD, { params: { path }, body: { above_micro: amount } })}
+      onSubmit={addRule}
     >
       <Form.Item name="project" label={common.project} rules={required()}>
         <Select showSearch options={choices(projects)} />
@@ -123,14 +144,26 @@ function Thresholds(): ReactNode {
   const { can } = useAccess();
   const paging = usePaging('threshold_');
   const thresholds = api.useQuery('get', '/v1/approval-thresholds', { params: { query: paging.query } });
-  const remove = ({ project, currency }: Threshold): ReactNode => (
-    <DialogButton
-      danger
-      label={common.remove}
-      title={`${project} · ${currency}`}
-      button={IN_ROW}
-      onSubmit={() => http.DELETE(THRESHOLD, { params: { path: { project, currency } } })}
-    />
+  const actions = ({ project, currency, above_micro }: Threshold): ReactNode => (
+    <>
+      <DialogButton<Pick<Rule, 'amount'>, unknown>
+        label={common.edit}
+        title={`${project} · ${currency}`}
+        confirm={common.save}
+        button={IN_ROW}
+        initialValues={{ amount: above_micro }}
+        onSubmit={({ amount }) => saveRule({ project, currency, amount })}
+      >
+        <AmountField label={t.above} currency={currency} />
+      </DialogButton>
+      <DialogButton
+        danger
+        label={common.remove}
+        title={`${project} · ${currency}`}
+        button={IN_ROW}
+        onSubmit={() => http.DELETE(THRESHOLD, { params: { path: { project, currency } } })}
+      />
+    </>
   );
   return (
     <Panel flush title={t.thresholds} actions={can('settle') && <RequireApproval />}>
@@ -143,7 +176,7 @@ function Thresholds(): ReactNode {
         columns={[
           { title: common.project, cell: ({ project }) => project },
           { title: t.above, align: 'right', cell: ({ above_micro, currency }) => rounded(above_micro, currency) },
-          can('settle') && actionsColumn(remove),
+          can('settle') && actionsColumn(actions),
         ]}
       />
     </Panel>

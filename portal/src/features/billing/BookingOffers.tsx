@@ -5,6 +5,7 @@ import { useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { api, body, http, type Schema } from '@/api/client';
 import { useProjects } from '@/features/tasks/choices';
+import { useProposedProject } from '@/features/tasks/currentProject';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable, type Column } from '@/ui/DataTable';
@@ -102,6 +103,7 @@ async function quoteBooking(offer: Terms, name: string, project: string): Promis
 
 function Offers({ search }: { search: Search }): ReactNode {
   const projects = useProjects('machines').data ?? [];
+  const proposed = useProposedProject(projects);
   const query = {
     chip_model: search.model || undefined,
     chips: search.chips ?? undefined,
@@ -117,7 +119,7 @@ function Offers({ search }: { search: Search }): ReactNode {
       title={`${t.book}: ${offer.region} / ${offer.pool}`}
       description={`${t.effect} ${cancellationTerms(offer)}`}
       button={IN_ROW}
-      initialValues={{ project: projects.includes('default') ? 'default' : projects[0] }}
+      initialValues={{ project: proposed }}
       ask={({ name, project }) => quoteBooking(offer, name, project)}
     >
       <Form.Item

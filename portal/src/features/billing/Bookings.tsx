@@ -66,6 +66,7 @@ function Actions({ booking }: { booking: Booking }): ReactNode {
         <DialogButton<{ until: string }, unknown>
           label={t.extend}
           title={`${t.extend}: ${name ?? id}`}
+          project={project}
           description={t.extendEffect}
           button={IN_ROW}
           onSubmit={({ until }) =>
@@ -81,6 +82,7 @@ function Actions({ booking }: { booking: Booking }): ReactNode {
         danger
         label={t.cancel}
         title={`${t.cancel}: ${name ?? id}`}
+        project={project}
         description={`${t.cancelEffect} ${project && fee ? t.fee(rounded(fee, terms.currency)) : ''}`}
         button={IN_ROW}
         onSubmit={() => http.POST('/v1/bookings/{booking}/cancel', target)}

@@ -4,6 +4,7 @@ import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { choices, useCurrencies, useProjectNames } from '@/api/choices';
 import { api, http, POLL, type Schema } from '@/api/client';
+import { refuseExisting } from '@/api/create';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -27,10 +28,7 @@ const t = texts({
   title: ['Budgets', '预算'],
   about: ['Limits on what a project spends, each month or in total.', '按月或按累计总额限制项目的支出。'],
   add: ['Add budget', '添加预算'],
-  replaces: [
-    "It replaces the project's budget for the same currency and period, if there is one.",
-    '如果该项目已有相同币种和周期的预算，将被替换。',
-  ],
+  budgetOf: [(project: string) => `This budget of ${project}`, (project: string) => `${project} 的这项预算`],
   edit: [(project: string) => `Change the budget of ${project}`, (project: string) => `修改 ${project} 的预算`],
   remove: [(project: string) => `Remove the budget of ${project}?`, (project: string) => `删除 ${project} 的预算？`],
   removeEffect: [
@@ -76,6 +74,16 @@ function save({ project, currency, span, amount, kind }: Key & Limit): Promise<u
   return http.PUT(PATH, { params: { path: { project, currency, span } }, body });
 }
 
+async function add(budget: Key & Limit): Promise<unknown> {
+  const { project, currency, span } = budget;
+  await refuseExisting(
+    t.budgetOf(project),
+    (page) => http.GET('/v1/budgets', { params: { query: { ...page, project } } }),
+    (other) => other.currency === currency && other.span === span,
+  );
+  return save(budget);
+}
+
 function KindField(): ReactNode {
   return (
     <Form.Item name="kind" label={t.kind} extra={Form.useWatch<string>('kind') === 'hard' ? t.hard : t.soft}>
@@ -90,10 +98,9 @@ export function AddBudget({ project }: { project?: string }): ReactNode {
     <DialogButton<Key & Limit, unknown>
       label={t.add}
       title={t.add}
-      description={t.replaces}
       button={{ type: 'primary' }}
       initialValues={{ project, currency, span: 'month', kind: 'soft' }}
-      onSubmit={save}
+      onSubmit={add}
     >
       <div className="fields">
         <Form.Item name="project" label={common.project} rules={required()}>

@@ -7,7 +7,7 @@ import { hashKey, skipToken, useQuery } from '@tanstack/react-query';
 import { Button, Form, type ButtonProps } from 'antd';
 import { useEffect, useId, useState, type ReactNode } from 'react';
 import type { Schema } from '@/api/client';
-import { ApiError } from '@/api/error';
+import { ApiError, Refusal } from '@/api/error';
 import { texts } from '@/i18n';
 import { Dialog, type DialogProps } from '@/ui/Dialog';
 import { money } from '@/ui/format';
@@ -128,7 +128,7 @@ export function QuotedDialog<Values, Result>({
 
   const start = async (values: Values): Promise<Result> => {
     const isQuoted = entry.state === 'valid' && hashKey([entry.values]) === hashKey([values]);
-    if (!isQuoted || !data?.start) throw new Error(t.checkPrice);
+    if (!isQuoted || !data?.start) throw new Refusal(t.checkPrice);
 
     try {
       return await data.start();

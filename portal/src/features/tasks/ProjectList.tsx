@@ -1,32 +1,53 @@
-/** What the pages that list one project's services, workspaces, volumes or datasets share. */
+/** What the pages that show one project's work, data or secrets share. */
 
 import { Select } from 'antd';
 import type { ReactNode } from 'react';
+import type { Permission } from '@/api/session';
 import { common } from '@/i18n/common';
 import { Panel } from '@/ui/Page';
+import { ProjectContext } from '@/ui/project';
 import { Loaded, NoPermission } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { useProjects } from './choices';
+import { useCurrentProject } from './currentProject';
 
 export interface InProject {
   project: string;
 }
 
-/** Renders `list` for the project in the address, or else for a default one that the user may view. */
-export function ChosenProject({ list: List }: { list: (props: InProject) => ReactNode }): ReactNode {
-  const [params] = useQueryParams();
+interface CurrentProjectProps {
+  /** What the user needs there. */
+  permission?: Permission;
+  children: (project: string) => ReactNode;
+}
+
+/** Renders its children for the current project, or else lets the user choose another. */
+export function CurrentProject({ permission = 'view', children }: CurrentProjectProps): ReactNode {
+  const project = useCurrentProject();
   return (
-    <Loaded query={useProjects('view')}>
+    <Loaded query={useProjects(permission)}>
       {(projects) => {
-        const project = [params.project, 'default', projects[0]].find((name) => name && projects.includes(name));
-        return project ? <List project={project} /> : <NoPermission />;
+        if (projects.length === 0) return <NoPermission />;
+        if (projects.includes(project)) return <ProjectContext value={project}>{children(project)}</ProjectContext>;
+
+        return (
+          <ProjectPanel project={project} permission={permission}>
+            <NoPermission />
+          </ProjectPanel>
+        );
       }}
     </Loaded>
   );
 }
 
-/** A table below a toolbar that switches the project. */
-export function ProjectPanel(props: InProject & { actions?: ReactNode; children: ReactNode }): ReactNode {
+interface ProjectPanelProps extends InProject {
+  permission?: Permission;
+  actions?: ReactNode;
+  children: ReactNode;
+}
+
+/** A table below a toolbar that switches the current project. */
+export function ProjectPanel({ project, permission = 'view', actions, children }: ProjectPanelProps): ReactNode {
   const [, change] = useQueryParams();
   return (
     <Panel flush>
@@ -35,14 +56,14 @@ export function ProjectPanel(props: InProject & { actions?: ReactNode; children:
           showSearch
           aria-label={common.project}
           popupMatchSelectWidth={false}
-          value={props.project}
-          options={useProjects('view').data?.map((value) => ({ value }))}
-          onChange={(project) => change({ project, name: null })}
+          value={project}
+          options={useProjects(permission).data?.map((value) => ({ value }))}
+          onChange={(chosen) => change({ project: chosen, name: null })}
         />
         <span className="spacer" />
-        {props.actions}
+        {actions}
       </div>
-      {props.children}
+      {children}
     </Panel>
   );
 }

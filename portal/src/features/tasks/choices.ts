@@ -7,13 +7,13 @@ import { useAccess, type Permission } from '@/api/session';
 import type { Query } from '@/ui/states';
 import { isDeferred, type Task } from './task';
 
-/** The projects in which the user has a permission. */
-export function useProjects(permission: Permission): Query<string[]> {
+/** The projects that the user can see, or those in which they have a permission. */
+export function useProjects(permission?: Permission): Query<string[]> {
   const { can } = useAccess();
   return useQuery({
     queryKey: ['all', '/v1/projects'],
     queryFn: () => allPages((query) => http.GET('/v1/projects', { params: { query } })),
-    select: (projects) => projects.map(({ name }) => name).filter((name) => can(permission, name)),
+    select: (projects) => projects.map(({ name }) => name).filter((name) => !permission || can(permission, name)),
   });
 }
 

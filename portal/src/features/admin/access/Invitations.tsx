@@ -60,6 +60,7 @@ export function Invite({ project }: { project: string }): ReactNode {
     <DialogButton<Schema['NewProjectInvitation'], Schema['IssuedProjectInvitation']>
       label={t.invite}
       title={t.invite}
+      project={project}
       confirm={t.create}
       description={access.can('users') ? t.withAccount : t.withoutAccount}
       button={{ type: 'primary', disabled: roles.length === 0 }}
@@ -103,6 +104,7 @@ export function Invitations({ project }: { project: string }): ReactNode {
               danger
               label={w.revoke}
               title={t.revoke}
+              project={project}
               button={IN_ROW}
               onSubmit={() => http.DELETE('/v1/project-invitations/{id}', { params: { path: { id } } })}
             />

@@ -1,28 +1,27 @@
 /** The secrets of one project. A value can be replaced, but never read. */
 
 import { useQuery } from '@tanstack/react-query';
-import { Form, Input, Select } from 'antd';
+import { Form, Input } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, type Schema } from '@/api/client';
-import { useProjects } from '@/features/tasks/choices';
+import { refuseExisting } from '@/api/create';
+import { CurrentProject, ProjectPanel, type InProject } from '@/features/tasks/ProjectList';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
-import { Panel } from '@/ui/Page';
+import { required } from '@/ui/forms';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
-import { Loaded, NoPermission, Notice } from '@/ui/states';
+import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
-import { usePaging, useQueryParams } from '@/ui/url';
+import { usePaging } from '@/ui/url';
 import { w } from './fields';
 
 const t = texts({
   title: ['Secrets', '密钥'],
-  set: ['Set secret', '设置密钥'],
-  setEffect: [
-    'It replaces a secret of the same name. The value cannot be shown again.',
-    '同名密钥将被替换。保存后无法再查看其值。',
-  ],
+  add: ['Add secret', '添加密钥'],
+  replace: ['Replace', '替换'],
+  hidden: ['The value cannot be shown again.', '保存后无法再查看其值。'],
   nameRule: [
     'Use up to 128 letters, digits and _, and do not begin with a digit.',
     '最多 128 个字母、数字或下划线，且不能以数字开头。',
@@ -37,8 +36,15 @@ const t = texts({
   ],
 });
 
-function SecretList({ projects, project }: { projects: string[]; project: string }): ReactNode {
-  const [, change] = useQueryParams();
+function ValueField(): ReactNode {
+  return (
+    <Form.Item name="value" label={t.value} rules={required()}>
+      <Input.TextArea autoComplete="off" spellCheck={false} rows={3} />
+    </Form.Item>
+  );
+}
+
+function SecretList({ project }: InProject): ReactNode {
   const paging = usePaging();
   const headers = { 'X-Project': project };
   const secrets = useQuery({
@@ -46,36 +52,31 @@ function SecretList({ projects, project }: { projects: string[]; project: string
     queryFn: () => body(http.GET('/v1/secrets', { headers, params: { query: paging.query } })),
   });
   const named = (secret: string) => ({ headers, params: { path: { secret } } });
+  const set = (name: string, value: string): Promise<Schema['SecretView']> =>
+    body(http.PUT('/v1/secrets/{secret}', { ...named(name), body: { value } }));
+  const add = async ({ name, value }: { name: string; value: string }): Promise<Schema['SecretView']> => {
+    await refuseExisting(
+      name,
+      (query) => http.GET('/v1/secrets', { headers, params: { query } }),
+      (secret) => secret.name === name,
+    );
+    return set(name, value);
+  };
+
+  const addButton = (
+    <DialogButton label={t.add} title={t.add} description={t.hidden} onSubmit={add}>
+      <Form.Item
+        name="name"
+        label={common.name}
+        rules={[{ required: true, pattern: /^[A-Za-z_]\w{0,127}$/, message: t.nameRule }]}
+      >
+        <Input autoComplete="off" spellCheck={false} />
+      </Form.Item>
+      <ValueField />
+    </DialogButton>
+  );
   return (
-    <Panel flush>
-      <div className="toolbar">
-        <Select
-          showSearch
-          aria-label={common.project}
-          popupMatchSelectWidth={false}
-          value={project}
-          options={projects.map((value) => ({ value }))}
-          onChange={(value) => change({ project: value })}
-        />
-        <span className="spacer" />
-        <DialogButton<{ name: string; value: string }, unknown>
-          label={t.set}
-          title={t.set}
-          description={t.setEffect}
-          onSubmit={({ name, value }) => http.PUT('/v1/secrets/{secret}', { ...named(name), body: { value } })}
-        >
-          <Form.Item
-            name="name"
-            label={common.name}
-            rules={[{ required: true, pattern: /^[A-Za-z_]\w{0,127}$/, message: t.nameRule }]}
-          >
-            <Input autoComplete="off" spellCheck={false} />
-          </Form.Item>
-          <Form.Item name="value" label={t.value} rules={[{ required: true }]}>
-            <Input.TextArea autoComplete="off" spellCheck={false} rows={3} />
-          </Form.Item>
-        </DialogButton>
-      </div>
+    <ProjectPanel project={project} permission="secrets" actions={addButton}>
       <DataTable<Schema['SecretView']>
         label={t.title}
         query={secrets}
@@ -87,29 +88,32 @@ function SecretList({ projects, project }: { projects: string[]; project: string
           { title: t.changed, cell: ({ updated_at }) => <Time value={updated_at} /> },
           { title: common.user, secondary: true, cell: ({ updated_by }) => updated_by },
           actionsColumn(({ name }) => (
-            <DialogButton
-              danger
-              label={common.remove}
-              title={w.remove(name)}
-              description={t.removeEffect}
-              button={IN_ROW}
-              onSubmit={() => http.DELETE('/v1/secrets/{secret}', named(name))}
-            />
+            <>
+              <DialogButton
+                label={t.replace}
+                title={`${t.replace} ${name}`}
+                description={t.hidden}
+                button={IN_ROW}
+                onSubmit={({ value }: { value: string }) => set(name, value)}
+              >
+                <ValueField />
+              </DialogButton>
+              <DialogButton
+                danger
+                label={common.remove}
+                title={w.remove(name)}
+                description={t.removeEffect}
+                button={IN_ROW}
+                onSubmit={() => http.DELETE('/v1/secrets/{secret}', named(name))}
+              />
+            </>
           )),
         ]}
       />
-    </Panel>
+    </ProjectPanel>
   );
 }
 
 export function Secrets(): ReactNode {
-  const [params] = useQueryParams();
-  return (
-    <Loaded query={useProjects('secrets')}>
-      {(projects) => {
-        const project = [params.project, 'default', projects[0]].find((name) => name && projects.includes(name));
-        return project ? <SecretList projects={projects} project={project} /> : <NoPermission />;
-      }}
-    </Loaded>
-  );
+  return <CurrentProject permission="secrets">{(project) => <SecretList project={project} />}</CurrentProject>;
 }

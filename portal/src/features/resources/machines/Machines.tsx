@@ -52,7 +52,7 @@ const MANUAL = 'manual';
 function Actions({ machine, isManual }: { machine: Machine; isManual: boolean }): ReactNode {
   const { id, project, state, currency } = machine;
   const target = { headers: { 'X-Project': project }, params: { path: { machine: id } } };
-  const dialog = (label: string) => ({ label, title: `${label} ${nameOf(machine)}`, button: IN_ROW });
+  const dialog = (label: string) => ({ label, title: `${label} ${nameOf(machine)}`, project, button: IN_ROW });
   const isRunning = state === 'ready' && !isManual;
   const isStopped = state === 'stopped' && !isManual;
 

@@ -7,6 +7,7 @@ import { choices } from '@/api/choices';
 import { body, http, type Schema } from '@/api/client';
 import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { useProjects, useRegions } from '@/features/tasks/choices';
+import { useProposedProject } from '@/features/tasks/currentProject';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
@@ -224,6 +225,7 @@ function DraftFields({ projects }: { projects: string[] }): ReactNode {
 
 export function CreateMachine(): ReactNode {
   const projects = useProjects('machines').data ?? [];
+  const project = useProposedProject(projects);
   return (
     <QuotedButton<Draft, Machine>
       label={t.create}
@@ -232,7 +234,7 @@ export function CreateMachine(): ReactNode {
       description={t.createEffect}
       width={600}
       button={{ type: 'primary', disabled: projects.length === 0 }}
-      initialValues={{ project: projects[0] }}
+      initialValues={{ project }}
       ask={quoteMachine}
     >
       <DraftFields projects={projects} />
@@ -245,6 +247,7 @@ export function ResizeMachine({ machine }: { machine: Machine }): ReactNode {
     <DialogButton<Size, Machine>
       label={t.resize}
       title={`${t.resize} ${nameOf(machine)}`}
+      project={machine.project}
       description={t.resizeEffect}
       width={600}
       button={IN_ROW}

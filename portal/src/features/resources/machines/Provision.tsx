@@ -5,6 +5,7 @@ import { useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { http, idempotencyKey, type Schema } from '@/api/client';
 import { useProjects } from '@/features/tasks/choices';
+import { useProposedProject } from '@/features/tasks/currentProject';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
@@ -121,6 +122,7 @@ function Fields({ kinds, projects }: { kinds: Kind[]; projects: string[] }): Rea
 
 export function Provision({ pools }: { pools: Pool[] }): ReactNode {
   const projects = useProjects('machines').data ?? [];
+  const proposed = useProposedProject(projects);
   // A repeat after a lost response must not order a second machine.
   const [key, setKey] = useState(idempotencyKey);
   const kinds = pools.flatMap((pool) =>
@@ -156,7 +158,7 @@ export function Provision({ pools }: { pools: Pool[] }): ReactNode {
       description={t.effect}
       width={600}
       button={{ disabled: kinds.length === 0 || projects.length === 0 }}
-      initialValues={{ project: projects[0], kind: kinds[0]?.key, cores: 2, memory: 4, storage: 0, chips: 1 }}
+      initialValues={{ project: proposed, kind: kinds[0]?.key, cores: 2, memory: 4, storage: 0, chips: 1 }}
       onSubmit={order}
     >
       <Fields kinds={kinds} projects={projects} />

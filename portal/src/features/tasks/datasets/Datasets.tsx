@@ -21,7 +21,7 @@ import { Time } from '@/ui/Time';
 import { usePaging, useQueryParams, type Paging } from '@/ui/url';
 import { useRegions } from '../choices';
 import { PartsSwitch, useHidesParts } from '../parts';
-import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
+import { CurrentProject, ProjectPanel, type InProject } from '../ProjectList';
 import { taskPath } from '../task';
 import { Cache } from './Cache';
 import { OneCopy, ProtectDataset } from './Copies';
@@ -239,7 +239,7 @@ export default function Datasets(): ReactNode {
   const { can } = useAccess();
   return (
     <Page title={t.title} description={t.about}>
-      <ChosenProject list={DatasetList} />
+      <CurrentProject>{(project) => <DatasetList project={project} />}</CurrentProject>
       {can('inspect') && <Cache />}
     </Page>
   );

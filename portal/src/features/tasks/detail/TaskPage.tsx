@@ -8,6 +8,7 @@ import { CopyButton } from '@/ui/Copy';
 import { DialogButton } from '@/ui/Dialog';
 import { NodeDetail } from '@/ui/NodeDetail';
 import { Page } from '@/ui/Page';
+import { ProjectContext } from '@/ui/project';
 import { Loaded, NotFound } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { UrlTabs } from '@/ui/UrlTabs';
@@ -157,7 +158,15 @@ function LoadedTask({ id }: { id: string }): ReactNode {
     { params: { path: { id } } },
     { refetchInterval: ({ state }) => (state.data?.place && !hasEnded(state.data) ? POLL.refetchInterval : false) },
   );
-  return <Loaded query={query}>{(task) => <Details task={task} />}</Loaded>;
+  return (
+    <Loaded query={query}>
+      {(task) => (
+        <ProjectContext value={task.project}>
+          <Details task={task} />
+        </ProjectContext>
+      )}
+    </Loaded>
+  );
 }
 
 export default function TaskPage(): ReactNode {

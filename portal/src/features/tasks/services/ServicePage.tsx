@@ -19,9 +19,9 @@ import type { Entered } from '@/ui/numbers';
 import { Facts, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
-import { useQueryParams } from '@/ui/url';
 import { useLifetimeCosts } from '../lifetime';
 import { costText } from '../list/runs';
+import { CurrentProject, type InProject } from '../ProjectList';
 import { formPath } from '../submit/kinds';
 import { Keys } from './Keys';
 import { addressOf, serviceStates, target, withDetail, words, type Service } from './service';
@@ -224,13 +224,16 @@ function Details({ service }: { service: Service }): ReactNode {
   );
 }
 
-export default function ServicePage(): ReactNode {
+function LoadedService({ project }: InProject): ReactNode {
   const { name = '' } = useParams();
-  const [{ project = 'default' }] = useQueryParams();
   const service = useQuery({
     queryKey: ['service', project, name],
     queryFn: () => body(http.GET('/v1/services/{service}', target({ project, name }))),
     ...POLL,
   });
   return <Loaded query={service}>{(data) => <Details service={data} />}</Loaded>;
+}
+
+export default function ServicePage(): ReactNode {
+  return <CurrentProject>{(project) => <LoadedService project={project} />}</CurrentProject>;
 }

@@ -14,7 +14,7 @@ import { Page } from '@/ui/Page';
 import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { usePaging } from '@/ui/url';
-import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
+import { CurrentProject, ProjectPanel, type InProject } from '../ProjectList';
 import { formPath } from '../submit/kinds';
 import { serviceStates, withDetail, words, type Service } from './service';
 
@@ -64,7 +64,7 @@ function ServiceList({ project }: InProject): ReactNode {
 export default function Services(): ReactNode {
   return (
     <Page title={words.services} description={t.about}>
-      <ChosenProject list={ServiceList} />
+      <CurrentProject>{(project) => <ServiceList project={project} />}</CurrentProject>
     </Page>
   );
 }

@@ -18,7 +18,7 @@ import { ErrorAlert, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { usePaging } from '@/ui/url';
 import { useRegions } from '../choices';
-import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
+import { CurrentProject, ProjectPanel, type InProject } from '../ProjectList';
 
 const GIB = 2 ** 30;
 const NAME = /^[a-z]([a-z0-9-]{0,30}[a-z0-9])?$/;
@@ -275,7 +275,7 @@ function VolumeList({ project }: InProject): ReactNode {
 export default function Volumes(): ReactNode {
   return (
     <Page title={t.title} description={t.about}>
-      <ChosenProject list={VolumeList} />
+      <CurrentProject>{(project) => <VolumeList project={project} />}</CurrentProject>
     </Page>
   );
 }

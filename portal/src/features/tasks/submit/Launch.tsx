@@ -3,6 +3,7 @@
 import { App } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, send, type Schema } from '@/api/client';
+import { refuseExisting } from '@/api/create';
 import { quoted, QuotedButton, type Quote, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { NumberField } from '@/ui/NumberField';
@@ -23,10 +24,7 @@ const t = texts({
   minutes: ['min', '分钟'],
   never: ['0 for never', '0 表示永不停止'],
   start: ['Start service', '启动服务'],
-  startEffect: [
-    'Its replicas are charged until it is taken down. If a service has this name already, it is replaced.',
-    '副本持续计费，直至服务下线。如已有同名服务，将被替换。',
-  ],
+  startEffect: ['Its replicas are charged until it is taken down.', '副本持续计费，直至服务下线。'],
   update: ['Update service', '更新服务'],
   updateEffect: [
     'If the change needs new replicas, they take over from the present ones once they are ready.',
@@ -105,15 +103,30 @@ export function LaunchService({
   const isUpdate = name === edited;
   const verb = isUpdate ? t.update : t.start;
 
+  const checkName = async (): Promise<void> => {
+    if (isUpdate) return;
+
+    const headers = { 'X-Project': project };
+    await refuseExisting(
+      name,
+      (query) => http.GET('/v1/services', { headers, params: { query } }),
+      (service) => service.name === name,
+    );
+  };
   const start = async (query: { quote: string }): Promise<void> => {
+    // A colleague may have taken the name while the price was shown.
+    await checkName();
+
     const path = `/services/${encodeURIComponent(name)}`;
     const route = `/v1${path}?${new URLSearchParams(query)}`;
     const { warnings = [] } = await sendService<Schema['ServiceView']>('PUT', route, draft, project);
     for (const text of warnings) notification.warning({ title: <Warning text={text} />, duration: 0 });
     onStarted(`/tasks${path}?${new URLSearchParams({ project })}`);
   };
-  const ask = async (): Promise<Quoted<void>> =>
-    quoted(await sendService<Quote>('POST', '/v1/services:quote', draft, project), start);
+  const ask = async (): Promise<Quoted<void>> => {
+    await checkName();
+    return quoted(await sendService<Quote>('POST', '/v1/services:quote', draft, project), start);
+  };
 
   return (
     <QuotedButton

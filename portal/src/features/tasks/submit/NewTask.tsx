@@ -16,11 +16,11 @@ import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { withStorage } from '@/store';
 import { Page } from '@/ui/Page';
-import { Loaded, NoPermission, Notice } from '@/ui/states';
+import { Loaded, Notice } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
-import { useProjects } from '../choices';
 import { canResume, type Submitted } from '../commands';
 import { toYaml, useSpec } from '../document';
+import { CurrentProject } from '../ProjectList';
 import { documentOfService, resultFolder, serviceOfResult } from '../services/documents';
 import { target } from '../services/service';
 import { FullStore } from '../storage/FullStore';
@@ -94,7 +94,7 @@ function withChip(draft: Draft, model?: string, regions?: string): Draft {
 interface ComposerProps {
   kind: Kind;
   initial: string;
-  projects: string[];
+  project: string;
   /** The task from whose checkpoint the new one can start. */
   earlier?: Task;
   /** The name of the service that is being edited. */
@@ -104,7 +104,7 @@ interface ComposerProps {
   note?: string;
 }
 
-function Composer({ kind, projects, earlier, edited, source, note, ...props }: ComposerProps): ReactNode {
+function Composer({ kind, project, earlier, edited, source, note, ...props }: ComposerProps): ReactNode {
   const [initial] = useState(props.initial);
   const navigate = useNavigate();
   const { message, notification } = App.useApp();
@@ -123,7 +123,6 @@ function Composer({ kind, projects, earlier, edited, source, note, ...props }: C
     if (params.chip !== undefined) change({ chip: null, regions: null });
   });
 
-  const project = [params.project, 'default'].find((name) => name && projects.includes(name)) ?? projects[0] ?? '';
   const validation = useValidation(useMemo(() => asTask(draft, kind), [draft, kind]));
   const uploads = useUploads(project, draft, setDraft);
   const asYaml = params.mode === 'yaml' || !draft.editable;
@@ -235,7 +234,6 @@ function Composer({ kind, projects, earlier, edited, source, note, ...props }: C
           kind={kind}
           draft={draft}
           onStarted={leave}
-          projects={projects}
           project={project}
           onProject={chooseProject}
           earlier={earlier}
@@ -251,7 +249,7 @@ function Composer({ kind, projects, earlier, edited, source, note, ...props }: C
 }
 
 /** With `output`, it makes a service of that result. */
-function Copy({ from, output, projects }: { from: string; output?: string; projects: string[] }): ReactNode {
+function Copy({ from, output, project }: { from: string; output?: string; project: string }): ReactNode {
   const task = api.useQuery('get', '/v1/tasks/{id}', { params: { path: { id: from } } });
   return (
     <Loaded query={useSpec(from)}>
@@ -264,14 +262,14 @@ function Copy({ from, output, projects }: { from: string; output?: string; proje
                 initial={serviceOfResult(earlier, spec, output)}
                 source={`${from} ${output}`}
                 note={t.result(resultFolder(output))}
-                projects={projects}
+                project={project}
               />
             ) : (
               <Composer
                 kind="task"
                 initial={toYaml({ ...spec, name: nameOfCopy(earlier.name) })}
                 source={from}
-                projects={projects}
+                project={project}
                 earlier={canResume(earlier, spec) ? earlier : undefined}
               />
             )
@@ -304,7 +302,7 @@ function EditService({ project, name }: { project: string; name: string }): Reac
             initial={text}
             source={`${project} ${name} ${version}`}
             edited={name}
-            projects={[project]}
+            project={project}
           />
         )
       }
@@ -313,16 +311,15 @@ function EditService({ project, name }: { project: string; name: string }): Reac
 }
 
 export default function NewTask(): ReactNode {
-  const [{ from, output, service, project = 'default', ...params }] = useQueryParams();
+  const [{ from, output, service, ...params }] = useQueryParams();
   const kind = KINDS.find((name) => name === params.kind) ?? 'task';
   return (
-    <Loaded query={useProjects('submit')}>
-      {(projects) => {
-        if (projects.length === 0 || (service && !projects.includes(project))) return <NoPermission />;
+    <CurrentProject permission="submit">
+      {(project) => {
         if (service) return <EditService key={`${project} ${service}`} project={project} name={service} />;
-        if (from) return <Copy key={`${from} ${output}`} from={from} output={output} projects={projects} />;
-        return <Composer key={kind} kind={kind} initial={firstText(kind)} projects={projects} />;
+        if (from) return <Copy key={`${from} ${output}`} from={from} output={output} project={project} />;
+        return <Composer key={kind} kind={kind} initial={firstText(kind)} project={project} />;
       }}
-    </Loaded>
+    </CurrentProject>
   );
 }

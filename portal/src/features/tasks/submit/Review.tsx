@@ -10,6 +10,7 @@ import { NodeDetail } from '@/ui/NodeDetail';
 import { Panel } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
+import { useProjects } from '../choices';
 import { defaultStart, type Submission, type Submitted } from '../commands';
 import type { Task } from '../task';
 import { Cautions } from './Cautions';
@@ -33,7 +34,6 @@ const t = texts({
 interface ReviewProps {
   kind: Kind;
   draft: Draft;
-  projects: string[];
   project: string;
   onProject: (project: string) => void;
   earlier?: Task;
@@ -49,7 +49,6 @@ interface ReviewProps {
 export function Review({
   kind,
   draft,
-  projects,
   project,
   onProject,
   earlier,
@@ -62,6 +61,7 @@ export function Review({
 }: ReviewProps): ReactNode {
   const id = useId();
   const [params] = useQueryParams();
+  const projects = useProjects('submit').data ?? [];
   const { problems, document, warnings } = validation;
   const [resumes, setResumes] = useState(earlier && defaultStart(earlier) !== 'fresh');
   // A checkpoint stays in its project.
@@ -78,7 +78,7 @@ export function Review({
           <Select
             id={id}
             showSearch
-            disabled={uploading}
+            disabled={uploading || Boolean(edited)}
             value={project}
             options={projects.map((value) => ({ value }))}
             onChange={onProject}

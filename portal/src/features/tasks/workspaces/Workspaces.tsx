@@ -22,7 +22,7 @@ import { usePaging } from '@/ui/url';
 import { useLifetimeCosts, type CostOf } from '../lifetime';
 import { costText } from '../list/runs';
 import { OpenApp } from '../OpenApp';
-import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
+import { CurrentProject, ProjectPanel, type InProject } from '../ProjectList';
 import { formPath } from '../submit/kinds';
 import { taskPath } from '../task';
 import { quoteStart, StartWorkspace } from './Start';
@@ -241,7 +241,7 @@ function WorkspaceList({ project }: InProject): ReactNode {
 export default function Workspaces(): ReactNode {
   return (
     <Page title={t.title} description={t.about}>
-      <ChosenProject list={WorkspaceList} />
+      <CurrentProject>{(project) => <WorkspaceList project={project} />}</CurrentProject>
     </Page>
   );
 }

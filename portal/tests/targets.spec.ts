@@ -1,0 +1,90 @@
+// A write goes to the project that is shown, and a creation replaces nothing.
+import { expect, fillDialog, openAs, test } from './fixtures';
+import { call, HOME } from './ring';
+
+const button = (within, name) => within.getByRole('button', { name, exact: true });
+const secrets = async (project) => (await call('GET', '/v1/secrets', undefined, HOME, project)).items;
+
+test('the chosen project stays from page to page, and each dialog names it', async ({ page }) => {
+  await call('POST', '/v1/projects', { name: 'chosen' });
+  await openAs(page, 'admin', '/tasks/datasets');
+  await page.getByRole('combobox', { name: 'Project' }).fill('chosen');
+  await page.keyboard.press('Enter');
+  await expect(page).toHaveURL(/project=chosen/);
+
+  await page.getByRole('navigation', { name: 'Main menu' }).getByRole('link', { name: 'Secrets' }).click();
+  await expect(page).toHaveURL('/tasks/secrets');
+  await page.reload();
+  await page.getByRole('button', { name: / secret$/ }).click();
+  await expect(page.locator('.ant-modal-title')).toContainText('Project chosen');
+  await fillDialog(page, 'Add secret', { Name: 'CHOSEN_KEY', Value: 'one' });
+  expect(await secrets('chosen')).toMatchObject([{ name: 'CHOSEN_KEY' }]);
+
+  await page.goto('/tasks/new');
+  await button(page, 'Get offers').click();
+  await expect(page.locator('.ant-modal-title')).toContainText('Project chosen');
+});
+
+test('a link to a project that is not allowed does not lead to another', async ({ page }) => {
+  await openAs(page, 'submitter', '/tasks/new?project=default');
+  await expect(page.getByText('You do not have permission')).toBeVisible();
+
+  await page.getByRole('combobox', { name: 'Project' }).fill('browser');
+  await page.keyboard.press('Enter');
+  await expect(button(page, 'Get offers')).toBeVisible();
+});
+
+test("a new service does not replace a colleague's", async ({ page }) => {
+  const path = '/v1/services/web';
+  await call('PUT', path, { name: 'web', run: 'sleep 600', service: { replicas: '0..1' } }, HOME, 'browser');
+
+  try {
+    await openAs(page, 'submitter', '/tasks/new?kind=service');
+    await button(page, 'See the price').click();
+    const dialog = page.getByRole('dialog');
+    await expect(dialog).toContainText('web exists already');
+    await expect(button(dialog, 'Start service')).toBeDisabled();
+  } finally {
+    await call('DELETE', path, undefined, HOME, 'browser');
+  }
+});
+
+test('a secret, a budget and an approval rule are replaced only from their rows', async ({ page }) => {
+  await call('POST', '/v1/projects', { name: 'taken' });
+  await call('PUT', '/v1/secrets/KEY', { value: 'one' }, HOME, 'taken');
+  await call('PUT', '/v1/budgets/taken/CNY/month', { limit_micro: 5e6, hard: true });
+  await call('PUT', '/v1/approval-thresholds/taken/CNY', { above_micro: 5e6 });
+
+  const dialog = page.getByRole('dialog');
+  const expectRefused = async (label, fields) => {
+    for (const [name, value] of Object.entries(fields)) await dialog.getByLabel(name, { exact: true }).fill(value);
+    await dialog.locator('.ant-modal-title').click();
+    await button(dialog, label).click();
+    await expect(dialog).toContainText('exists already');
+    await button(dialog, 'Cancel').click();
+  };
+
+  await openAs(page, 'admin', '/billing/budgets?project=taken');
+  await button(page, 'Add budget').click();
+  await expectRefused('Add budget', { Limit: '9', Currency: 'CNY' });
+  expect(await call('GET', '/v1/budgets/taken/CNY/month')).toMatchObject({ limit_micro: 5e6, hard: true });
+
+  await page.goto('/tasks/secrets?project=taken');
+  await button(page, 'Add secret').click();
+  await expectRefused('Add secret', { Name: 'KEY', Value: 'two' });
+  expect(await secrets('taken')).not.toMatchObject([{ updated_by: expect.stringContaining('test-admin') }]);
+  await button(page, 'Replace').click();
+  await fillDialog(page, 'Replace', { Value: 'two' });
+  expect(await secrets('taken')).toMatchObject([{ updated_by: expect.stringContaining('test-admin') }]);
+
+  await page.goto('/billing/approvals');
+  await button(page, 'Require approval').click();
+  await dialog.getByLabel('Project').fill('taken');
+  await page.keyboard.press('Enter');
+  await expectRefused('Require approval', { 'Above': '9', Currency: 'CNY' });
+  const row = page.getByRole('row', { name: /^taken/ });
+  await button(row, 'Edit').click();
+  await fillDialog(page, 'Save', { 'Above': '9' });
+  await expect(row).toContainText('9.00 CNY');
+  await call('DELETE', '/v1/approval-thresholds/taken/CNY');
+});
