@@ -61,7 +61,7 @@ export function Shell(): ReactNode {
   const online = connected.use();
   const { pathname } = useLocation();
   const [menuOpen, setMenuOpen] = useState(false);
-  const leave = useAction(signOut, { quiet: true });
+  const leave = useAction(signOut, null);
   useConnection(can('catalog'));
   useEffect(() => void scrollTo(0, 0), [pathname]);
 

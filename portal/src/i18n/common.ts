@@ -14,7 +14,6 @@ export const common = texts({
   create: ['Create', '创建'],
   created: ['Created', '创建时间'],
   details: ['Details', '详情'],
-  done: ['Done', '已完成'],
   download: ['Download', '下载'],
   edit: ['Edit', '编辑'],
   exportCsv: ['Export CSV', '导出 CSV'],

@@ -4,9 +4,9 @@ import { useMutation } from '@tanstack/react-query';
 import { App, Button, Form, Modal, type ButtonProps } from 'antd';
 import { useContext, useEffect, useId, useState, type ReactNode } from 'react';
 import { common } from '@/i18n/common';
-import { showFieldErrors } from './forms';
+import { wordsFor, type Done } from './outcomes';
 import { ProjectContext } from './project';
-import { ErrorAlert } from './states';
+import { RequestForm } from './RequestForm';
 import { Chip } from './Status';
 
 export interface DialogProps<Values, Result> {
@@ -23,19 +23,20 @@ export interface DialogProps<Values, Result> {
   width?: number;
   initialValues?: Partial<Values>;
   onSubmit: (values: Values) => Promise<Result>;
-  /** The message after a success. */
-  done?: string;
-  /** Shown in the dialog after a success, for a secret that appears only once. */
-  result?: (result: Result) => ReactNode;
   /** `Form.Item`s. Without any, the dialog is a confirmation. */
   children?: ReactNode;
 }
 
+/** How a success is reported: by a message, or by a `result` in the dialog, such as a secret that appears only once. */
+export type Success<Result> =
+  { done: Done<Result>; result?: undefined } | { done?: undefined; result: (result: Result) => ReactNode };
+
 /** Open for as long as it is rendered. */
-export function Dialog<Values, Result>(props: DialogProps<Values, Result> & { onClose: () => void }): ReactNode {
+export function Dialog<Values, Result>(
+  props: DialogProps<Values, Result> & Success<Result> & { onClose: () => void },
+): ReactNode {
   const { title, description, confirm, danger, width, initialValues, done, result, children, onClose } = props;
   const [form] = Form.useForm<Values>();
-  const [error, setError] = useState<unknown>();
   const { message } = App.useApp();
   const id = useId();
   // The modal would return the focus after its closing animation, but it is removed before that.
@@ -44,11 +45,9 @@ export function Dialog<Values, Result>(props: DialogProps<Values, Result> & { on
   const submit = useMutation({
     mutationFn: (values: Values) => props.onSubmit(values),
     gcTime: 0,
-    onMutate: () => setError(undefined),
-    onError: (cause) => setError(showFieldErrors(form, cause) ? undefined : cause),
-    onSuccess: () => {
-      if (result) return;
-      void message.success(done ?? common.done);
+    onSuccess: (response) => {
+      if (done === undefined) return;
+      void message.success(wordsFor(done, response));
       onClose();
     },
   });
@@ -82,17 +81,16 @@ export function Dialog<Values, Result>(props: DialogProps<Values, Result> & { on
       {outcome || (
         <div className="stack dialog">
           {description && <div className="muted">{description}</div>}
-          <ErrorAlert error={error} />
-          <Form
+          <RequestForm
             form={form}
             id={id}
             name={id}
-            layout="vertical"
+            error={submit.error}
             initialValues={initialValues}
             onFinish={(values) => submit.isPending || submit.mutate(values)}
           >
             {children}
-          </Form>
+          </RequestForm>
         </div>
       )}
     </Modal>
@@ -111,7 +109,7 @@ export function DialogButton<Values, Result>({
   label,
   button,
   ...dialog
-}: DialogButtonProps<Values, Result>): ReactNode {
+}: DialogButtonProps<Values, Result> & Success<Result>): ReactNode {
   const [open, setOpen] = useState(false);
   return (
     <>

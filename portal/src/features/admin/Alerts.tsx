@@ -53,6 +53,9 @@ const t = texts({
   test: ['Test the webhook', '测试 Webhook'],
   calm: ['No open alerts', '没有待处理的告警'],
   empty: ['No alerts', '暂无告警'],
+  removed: ['The alert is removed', '告警已删除'],
+  acknowledged: ['The alert is acknowledged', '告警已确认'],
+  tested: ['A test alert is raised', '已发出测试告警'],
 });
 
 const states = enumeration({ open: ['Open', '待处理', 'danger'], acknowledged: ['Acknowledged', '已确认'] });
@@ -129,7 +132,7 @@ function Details({ alert }: { alert: Alert }): ReactNode {
 
 function Actions({ alert: { id, state } }: { alert: Alert }): ReactNode {
   const params = { path: { id } };
-  const acknowledge = useAction(() => http.POST('/v1/alerts/{id}/acknowledge', { params }));
+  const acknowledge = useAction(() => http.POST('/v1/alerts/{id}/acknowledge', { params }), t.acknowledged);
   return state === 'open' ? (
     <Button {...IN_ROW} loading={acknowledge.pending} onClick={() => acknowledge.run()}>
       {t.acknowledge}
@@ -141,6 +144,7 @@ function Actions({ alert: { id, state } }: { alert: Alert }): ReactNode {
       title={t.removeTitle}
       description={t.removeEffect}
       button={IN_ROW}
+      done={t.removed}
       onSubmit={() => http.DELETE('/v1/alerts/{id}', { params })}
     />
   );
@@ -148,7 +152,7 @@ function Actions({ alert: { id, state } }: { alert: Alert }): ReactNode {
 
 export default function Alerts(): ReactNode {
   const [params, change] = useQueryParams();
-  const test = useAction(() => http.POST('/v1/alerts:test', { body: { webhook: 'alerts' } }));
+  const test = useAction(() => http.POST('/v1/alerts:test', { body: { webhook: 'alerts' } }), t.tested);
   const paging = usePaging();
   const state = params.state === 'all' ? undefined : (states.parse(params.state) ?? 'open');
   const query = { state, kind: params.kind, ...paging.query };

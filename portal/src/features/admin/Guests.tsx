@@ -37,6 +37,7 @@ const t = texts({
     '发起区域可以看到该原因，且会记入审计日志。',
   ],
   empty: ['No runs of other regions', '没有其他区域的运行'],
+  evicted: ['The run is being evicted', '正在驱逐该运行'],
 });
 
 const phases = enumeration({
@@ -55,6 +56,7 @@ function evict({ task, origin }: Guest): ReactNode {
       title={t.evictTitle(origin)}
       description={t.evictEffect}
       button={IN_ROW}
+      done={t.evicted}
       onSubmit={({ reason }) =>
         http.POST('/v1/guests/{id}/evict', { params: { path: { id: task } }, body: { reason: reason || undefined } })
       }

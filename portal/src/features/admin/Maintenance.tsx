@@ -3,7 +3,8 @@
 import { Button, type ButtonProps } from 'antd';
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
-import { http, type Schema } from '@/api/client';
+import { body, http, type Schema } from '@/api/client';
+import { Refusal } from '@/api/error';
 import { usePools } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
@@ -43,6 +44,20 @@ const t = texts({
   uncordon: ['Put back in service', '恢复服务'],
   regionClosed: ['Closed with the region', '随区域停止调度'],
   empty: ['This region has no pools', '本区域没有资源池'],
+  drained: [(name: string) => `${name} accepts no new work`, (name: string) => `${name} 不再接收新任务`],
+  opened: [(name: string) => `${name} is in service`, (name: string) => `${name} 已恢复服务`],
+  staysClosed: [
+    (name: string) => `${name} stays closed. Its whole region is closed.`,
+    (name: string) => `${name} 仍未开放。所在区域已整体停止调度。`,
+  ],
+  deactivated: [
+    (name: string) => `${name} stays closed, because it is deactivated. Activate it under Supply.`,
+    (name: string) => `${name} 已停用，因此仍未开放。请在“供给”中启用。`,
+  ],
+  diskFull: [
+    (name: string) => `${name} stays closed while its disk is full.`,
+    (name: string) => `磁盘已满，${name} 仍未开放。`,
+  ],
 });
 
 const states = enumeration({
@@ -73,17 +88,27 @@ function Drain({ pool, button }: { pool?: string; button?: ButtonProps }): React
       title={t.drainTitle(pool ?? region)}
       description={t.drainEffect}
       button={button}
+      done={t.drained(pool ?? region)}
       onSubmit={drain}
     />
   );
 }
 
+/** The node lifts the cordon even if something else keeps the pool closed. */
+async function openPool(pool: string): Promise<void> {
+  const after = await body(http.POST('/v1/pools/{pool}/uncordon', { params: { path: { pool } }, body: {} }));
+  if (after.cordoned) throw new Refusal(t.deactivated(pool));
+  if (after.draining) throw new Refusal(t.staysClosed(pool));
+}
+
+async function openRegion(region: string): Promise<void> {
+  const { items } = await body(http.POST('/v1/region/uncordon', { body: {} }));
+  if (items.some((pool) => pool.disk_full)) throw new Refusal(t.diskFull(region));
+}
+
 function Uncordon({ pool, button }: { pool?: string; button?: ButtonProps }): ReactNode {
-  const { run, pending } = useAction(() =>
-    pool
-      ? http.POST('/v1/pools/{pool}/uncordon', { params: { path: { pool } }, body: {} })
-      : http.POST('/v1/region/uncordon', { body: {} }),
-  );
+  const { region } = useAccess();
+  const { run, pending } = useAction(() => (pool ? openPool(pool) : openRegion(region)), t.opened(pool ?? region));
   return (
     <Button {...button} loading={pending} onClick={() => run()}>
       {t.uncordon}

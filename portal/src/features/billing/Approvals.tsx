@@ -13,6 +13,7 @@ import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { required } from '@/ui/forms';
+import { reached } from '@/ui/outcomes';
 import { Page, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
@@ -44,6 +45,8 @@ const t = texts({
     '没有结束时间的项目按 30 天计算。设置后，未设金额的币种下任何支出都需要审批。',
   ],
   noThresholds: ['No project requires an approval', '没有项目要求审批'],
+  ruleSaved: ['The rule is saved', '审批规则已保存'],
+  ruleRemoved: ['The rule is removed', '审批规则已删除'],
 });
 
 const states = enumeration({
@@ -85,6 +88,7 @@ function Decisions({ approval }: { approval: Approval }): ReactNode {
         <DialogButton
           {...dialog}
           label={t.approve}
+          done={reached(name, states.label)}
           onSubmit={() => http.POST('/v1/approvals/{approval}/approve', target)}
         />
       )}
@@ -93,6 +97,7 @@ function Decisions({ approval }: { approval: Approval }): ReactNode {
           danger
           {...dialog}
           label={isOwn ? t.withdraw : t.reject}
+          done={reached(name, states.label)}
           onSubmit={() => http.POST('/v1/approvals/{approval}/reject', target)}
         />
       )}
@@ -129,6 +134,7 @@ function RequireApproval(): ReactNode {
       title={t.require}
       description={t.requireEffect}
       initialValues={{ currency }}
+      done={t.ruleSaved}
       onSubmit={addRule}
     >
       <Form.Item name="project" label={common.project} rules={required()}>
@@ -152,6 +158,7 @@ function Thresholds(): ReactNode {
         confirm={common.save}
         button={IN_ROW}
         initialValues={{ amount: above_micro }}
+        done={t.ruleSaved}
         onSubmit={({ amount }) => saveRule({ project, currency, amount })}
       >
         <AmountField label={t.above} currency={currency} />
@@ -161,6 +168,7 @@ function Thresholds(): ReactNode {
         label={common.remove}
         title={`${project} · ${currency}`}
         button={IN_ROW}
+        done={t.ruleRemoved}
         onSubmit={() => http.DELETE(THRESHOLD, { params: { path: { project, currency } } })}
       />
     </>

@@ -39,6 +39,7 @@ const t = texts({
   nameRule: ['Use up to 63 lower-case letters, digits and hyphens.', '最多 63 个小写字母、数字或连字符。'],
   none: ['No region offers such servers', '没有区域提供此类服务器'],
   unreachable: [(regions: string) => `No response from ${regions}.`, (regions: string) => `${regions} 未响应。`],
+  booked: ['The booking is placed', '已提交预订'],
 });
 
 type Terms = Schema['BookingOfferView'];
@@ -120,6 +121,7 @@ function Offers({ search }: { search: Search }): ReactNode {
       description={`${t.effect} ${cancellationTerms(offer)}`}
       button={IN_ROW}
       initialValues={{ project: proposed }}
+      done={t.booked}
       ask={({ name, project }) => quoteBooking(offer, name, project)}
     >
       <Form.Item

@@ -9,6 +9,7 @@ import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { required } from '@/ui/forms';
+import { reached } from '@/ui/outcomes';
 import { Page, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
@@ -41,6 +42,7 @@ const t = texts({
     'A task runs on a booking by giving its name in booking.',
     '任务在 booking 中填写预订名称，即可在其上运行。',
   ],
+  extended: ['The extension was accepted', '已受理延期'],
 });
 
 const states = enumeration({
@@ -69,6 +71,7 @@ function Actions({ booking }: { booking: Booking }): ReactNode {
           project={project}
           description={t.extendEffect}
           button={IN_ROW}
+          done={t.extended}
           onSubmit={({ until }) =>
             http.POST('/v1/bookings/{booking}/extend', { ...target, body: { until: new Date(until).toISOString() } })
           }
@@ -85,6 +88,7 @@ function Actions({ booking }: { booking: Booking }): ReactNode {
         project={project}
         description={`${t.cancelEffect} ${project && fee ? t.fee(rounded(fee, terms.currency)) : ''}`}
         button={IN_ROW}
+        done={reached(name ?? id, states.label)}
         onSubmit={() => http.POST('/v1/bookings/{booking}/cancel', target)}
       />
     </>

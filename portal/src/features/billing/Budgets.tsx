@@ -49,6 +49,8 @@ const t = texts({
   ],
   empty: ['No budgets', '暂无预算'],
   emptyHint: ['A project without a budget can spend any amount.', '未设置预算的项目不受支出限制。'],
+  saved: ['The budget is saved', '预算已保存'],
+  removed: ['The budget is removed', '预算已删除'],
 });
 
 const spans = enumeration({ month: ['Each month', '每月'], total: ['In total', '累计'] });
@@ -100,6 +102,7 @@ export function AddBudget({ project }: { project?: string }): ReactNode {
       title={t.add}
       button={{ type: 'primary' }}
       initialValues={{ project, currency, span: 'month', kind: 'soft' }}
+      done={t.saved}
       onSubmit={add}
     >
       <div className="fields">
@@ -127,6 +130,7 @@ function actions({ project, currency, span, limit_micro, hard }: Budget): ReactN
         confirm={common.save}
         button={IN_ROW}
         initialValues={{ amount: limit_micro, kind: hard ? 'hard' : 'soft' }}
+        done={t.saved}
         onSubmit={(limit) => save({ ...path, ...limit })}
       >
         <AmountField label={t.limit} currency={currency} />
@@ -138,6 +142,7 @@ function actions({ project, currency, span, limit_micro, hard }: Budget): ReactN
         title={t.remove(project)}
         description={t.removeEffect}
         button={IN_ROW}
+        done={t.removed}
         onSubmit={() => http.DELETE(PATH, { params: { path } })}
       />
     </>

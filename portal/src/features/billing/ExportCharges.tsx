@@ -21,6 +21,7 @@ const t = texts({
     'One row for each run, and then rebates and tax. Rows without an invoice number can still change.',
     '每次运行一行，其后为返利和税费。尚无账单编号的行仍可能变动。',
   ],
+  exported: ['The charges are exported', '费用明细已导出'],
 });
 
 type Charge = Schema['DetailedCharge'];
@@ -101,6 +102,7 @@ export function ExportCharges({ initial }: { initial?: Selection }): ReactNode {
       confirm={common.exportCsv}
       button={{ icon: <DownloadOutlined aria-hidden /> }}
       initialValues={initial ?? { period: monthAgo(0), side: 'buyer' }}
+      done={t.exported}
       onSubmit={save}
     >
       <Form.Item name="side" label={w.side} hidden={!can('cost')}>

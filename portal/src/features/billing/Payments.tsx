@@ -45,6 +45,8 @@ const t = texts({
   ],
   empty: ['No payments yet', '暂无收付款记录'],
   emptyHint: ['Record a transfer here once the bank has made it.', '银行完成转账后，请在此登记。'],
+  confirmed: ['The payment is confirmed', '已确认到账'],
+  rejected: ['The payment is marked as not received', '已声明未收到该款项'],
 });
 
 const states = enumeration({
@@ -65,6 +67,7 @@ function decisions({ payer, reference, state, amount_micro, currency }: Payment)
           title={t.confirmTitle}
           description={t.confirmEffect(amount, payer)}
           button={IN_ROW}
+          done={t.confirmed}
           onSubmit={() => http.POST('/v1/payments:confirm', { body })}
         />
       )}
@@ -75,6 +78,7 @@ function decisions({ payer, reference, state, amount_micro, currency }: Payment)
           title={t.rejectTitle}
           description={t.rejectEffect(amount, payer)}
           button={IN_ROW}
+          done={t.rejected}
           onSubmit={() => http.POST('/v1/payments:reject', { body })}
         />
       )}

@@ -9,7 +9,7 @@ import { useEffect, useId, useState, type ReactNode } from 'react';
 import type { Schema } from '@/api/client';
 import { ApiError, Refusal } from '@/api/error';
 import { texts } from '@/i18n';
-import { Dialog, type DialogProps } from '@/ui/Dialog';
+import { Dialog, type DialogProps, type Success } from '@/ui/Dialog';
 import { money } from '@/ui/format';
 import { Facts } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
@@ -111,7 +111,7 @@ export function QuotedDialog<Values, Result>({
   ask,
   children,
   ...dialog
-}: QuotedProps<Values, Result> & { onClose: () => void }): ReactNode {
+}: QuotedProps<Values, Result> & Success<Result> & { onClose: () => void }): ReactNode {
   const id = useId();
   const [entry, setEntry] = useState<Entry<Values>>({ state: 'typing' });
   const [round, setRound] = useState(0);
@@ -172,7 +172,7 @@ export function QuotedButton<Values, Result>({
   label,
   button,
   ...dialog
-}: QuotedButtonProps<Values, Result>): ReactNode {
+}: QuotedButtonProps<Values, Result> & Success<Result>): ReactNode {
   const [open, setOpen] = useState(false);
   return (
     <>

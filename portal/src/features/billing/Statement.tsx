@@ -6,6 +6,7 @@ import { useAccess } from '@/api/session';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
+import { reached } from '@/ui/outcomes';
 import { Facts, Page, Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
 import { exact } from './currency';
@@ -55,6 +56,7 @@ function Approve({ statement }: { statement: View }): ReactNode {
       title={t.approve}
       description={t.approveEffect(totals.map((total) => exact(total.total_micro, total.currency)).join(', '))}
       button={{ type: 'primary', onClickCapture: () => setReviewed(statement) }}
+      done={reached(id, statementStates.label)}
       onSubmit={() => http.POST('/v1/statements/{statement}/approve', { params: { path: { statement: id } }, body })}
     />
   );

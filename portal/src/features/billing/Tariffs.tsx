@@ -14,6 +14,7 @@ import { CodeBlock } from '@/ui/Copy';
 import { Rows } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
+import { did } from '@/ui/outcomes';
 import { Page, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
@@ -60,6 +61,7 @@ const t = texts({
   nightRate: ['Optional: another price for a time of day', '可选：分时价格'],
   discount: ["Optional: discounts by the buyer's region", '可选：按购买方区域给予折扣'],
   rebate: ["Optional: a rebate on a month's amount above a threshold", '可选：月度金额超出阈值部分的返利'],
+  saved: ['The tariff is saved', '资费已保存'],
 });
 
 const states = enumeration({
@@ -131,6 +133,7 @@ function Editor({ tariff, text, all }: { tariff?: Tariff; text: string; all: Tar
       width={720}
       button={tariff ? IN_ROW : { type: 'primary' }}
       initialValues={{ text }}
+      done={t.saved}
       onSubmit={(body) => http.PUT('/v1/tariffs/{tariff}', { params: { path: { tariff: nameIn(body.text) } }, body })}
     >
       <Form.Item name="text" label={t.file} rules={[{ validator: check }]}>
@@ -178,6 +181,7 @@ export default function Tariffs(): ReactNode {
         title={t.remove(tariff.name)}
         description={t.removeEffect}
         button={IN_ROW}
+        done={did.remove(tariff.name)}
         onSubmit={() => http.DELETE('/v1/tariffs/{tariff}', { params: { path: { tariff: tariff.name } } })}
       />
     </>

@@ -67,3 +67,11 @@ export const freeReason = labels({
   superseded: ['The run was given up or superseded', '该次运行已被放弃或取代'],
   provider_fault: ["Failed or evicted through the provider's fault", '因服务方原因失败或被驱逐'],
 });
+
+export const noteStates = enumeration({
+  requested: ['Requested', '待处理', 'warning'],
+  approved: ['Approved', '已批准', 'accent'],
+  issued: ['Issued', '已生效', 'success'],
+  rejected: ['Rejected', '已驳回', 'danger'],
+  withdrawn: ['Withdrawn', '已撤回'],
+});

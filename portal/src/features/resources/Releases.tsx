@@ -36,13 +36,17 @@ const t = texts({
   ],
   document: ['Release document (JSON)', '版本文件（JSON）'],
   published: [(release: number) => `Release ${release} is published`, (release: number) => `版本 ${release} 已发布`],
-  proposed: ['The release has become a proposal', '该版本已成为提案'],
+  proposed: ['Changes in the release have become a proposal', '该版本中的修改已成为提案'],
   proposedEffect: [
-    'It affects existing entries, so the dictionary stays as it is until enough members have voted for it.',
-    '该版本涉及现有条目，获得足够成员赞成之前，数据字典保持不变。',
+    'They affect existing entries, which stay as they are until enough members have voted for them.',
+    '这些修改涉及现有条目，获得足够成员赞成之前，这些条目保持不变。',
   ],
   seeProposal: [(id: string) => `See proposal ${id}`, (id: string) => `查看提案 ${id}`],
   warnings: ['Check these entries', '请核对以下条目'],
+  partlyApplied: [
+    (release: number) => `Its new entries are published as release ${release}, and apply at every member`,
+    (release: number) => `新增条目已作为版本 ${release} 发布，并对所有成员生效`,
+  ],
 });
 
 type Release = MethodResponse<typeof http, 'get', '/v1/dictionary/releases'>['items'][number];
@@ -125,12 +129,14 @@ async function publish({ file }: { file: File }): Promise<Publication> {
 function outcome(publication: Publication): ReactNode {
   const { release, warnings = [] } = publication;
   const proposal = 'proposal' in publication ? publication.proposal : undefined;
+  const applied = 'applied_release' in publication ? publication.applied_release : undefined;
   const warningLines = warnings.map((warning) => <NodeDetail key={warning}>{warning}</NodeDetail>);
 
   return (
     <div className="stack dialog">
       {proposal ? (
         <>
+          {applied != null && <Alert type="success" showIcon title={t.partlyApplied(applied)} />}
           <Alert type="info" showIcon title={t.proposed} description={t.proposedEffect} />
           <Link to="/admin/members?tab=votes">{t.seeProposal(proposal.slice(0, 12))}</Link>
         </>

@@ -49,6 +49,8 @@ const t = texts({
   ],
   empty: ['No roles are granted', '暂无授权'],
   emptyHint: ['Nothing is allowed without a role.', '未被授予角色时没有任何权限。'],
+  revoked: ['The role is revoked', '角色已撤销'],
+  granted: ['The role is granted', '角色已授予'],
 });
 
 const holders = enumeration({ user: ['User', '用户'], group: ['Group', '用户组'] });
@@ -144,6 +146,7 @@ export function Grants({ holder, within }: { holder?: Schema['UserView']; within
         title={t.revokeTitle(roleName(row.role), row.user ?? row.group ?? '')}
         description={t.revokeEffect}
         button={IN_ROW}
+        done={t.revoked}
         onSubmit={() => revoke(row.id)}
       />
     );
@@ -161,6 +164,7 @@ export function Grants({ holder, within }: { holder?: Schema['UserView']; within
         scope: project,
         role,
       }}
+      done={t.granted}
       onSubmit={grant}
     >
       <GrantFields />

@@ -8,6 +8,7 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
+import { created, did, type Named } from '@/ui/outcomes';
 import { Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
@@ -47,6 +48,7 @@ function ChangeUsers({ group }: { group: Group }): ReactNode {
       confirm={common.save}
       button={{ ...IN_ROW, onClickCapture: () => setBefore(group.members) }}
       initialValues={{ members: before }}
+      done={did.save(group.name)}
       onSubmit={save}
     >
       <Form.Item name="members" label={w.users}>
@@ -66,6 +68,7 @@ function actions(group: Group): ReactNode {
         title={w.remove(group.name)}
         description={t.removeEffect}
         button={IN_ROW}
+        done={did.remove(group.name)}
         onSubmit={() => http.DELETE('/v1/groups/{group}', { params: { path: { group: group.name } } })}
       />
     </>
@@ -81,10 +84,11 @@ export function Groups(): ReactNode {
       <div className="toolbar">
         <span className="muted spacer">{t.about}</span>
         {can('users') && (
-          <DialogButton<Schema['NewGroup'], unknown>
+          <DialogButton<Schema['NewGroup'], Named>
             label={t.add}
             title={t.add}
             button={{ type: 'primary' }}
+            done={created}
             onSubmit={(body) => http.POST('/v1/groups', { body })}
           >
             <NameField />

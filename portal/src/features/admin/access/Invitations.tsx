@@ -37,6 +37,7 @@ const t = texts({
   by: ['Invited by', '邀请人'],
   expires: ['Expires', '到期时间'],
   revoke: ['Revoke this invitation?', '撤销该邀请？'],
+  revoked: ['The invitation is revoked', '邀请已撤销'],
 });
 
 const DAY_S = 86_400;
@@ -106,6 +107,7 @@ export function Invitations({ project }: { project: string }): ReactNode {
               title={t.revoke}
               project={project}
               button={IN_ROW}
+              done={t.revoked}
               onSubmit={() => http.DELETE('/v1/project-invitations/{id}', { params: { path: { id } } })}
             />
           )),

@@ -7,6 +7,7 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
+import { created, did, type Named } from '@/ui/outcomes';
 import { Page, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
@@ -63,6 +64,7 @@ function ProjectList(): ReactNode {
           title={w.remove(name)}
           description={t.removeEffect}
           button={{ ...IN_ROW, disabled: name === DEFAULT_PROJECT }}
+          done={did.remove(name)}
           onSubmit={() => remove(name)}
         />
       )}
@@ -132,10 +134,11 @@ function RegionQuotas(): ReactNode {
 export default function Projects(): ReactNode {
   const { can, canAnywhere } = useAccess();
   const add = can('users') && (
-    <DialogButton<Schema['NewProject'], unknown>
+    <DialogButton<Schema['NewProject'], Named>
       label={t.add}
       title={t.add}
       button={{ type: 'primary' }}
+      done={created}
       onSubmit={(body) => http.POST('/v1/projects', { body })}
     >
       <NameField />

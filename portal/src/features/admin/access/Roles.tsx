@@ -8,6 +8,7 @@ import { common } from '@/i18n/common';
 import { Rows } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
+import { created, did, type Named } from '@/ui/outcomes';
 import { Page, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded } from '@/ui/states';
@@ -61,6 +62,7 @@ function Actions({ role: { name, description, permissions, built_in } }: { role:
         width={880}
         button={IN_ROW}
         initialValues={{ description, permissions }}
+        done={did.save(name)}
         onSubmit={(body) => http.PATCH('/v1/roles/{role}', { params, body }).then(refreshIdentity)}
       >
         <RoleFields />
@@ -71,6 +73,7 @@ function Actions({ role: { name, description, permissions, built_in } }: { role:
         title={w.remove(name)}
         description={t.removeEffect}
         button={IN_ROW}
+        done={did.remove(name)}
         onSubmit={() => http.DELETE('/v1/roles/{role}', { params })}
       />
     </>
@@ -84,11 +87,12 @@ function RoleList(): ReactNode {
       <div className="toolbar">
         <span className="muted spacer">{t.fixed}</span>
         {can('users') && (
-          <DialogButton<Schema['NewRole'], unknown>
+          <DialogButton<Schema['NewRole'], Named>
             label={t.add}
             title={t.add}
             width={880}
             button={{ type: 'primary' }}
+            done={created}
             onSubmit={(body) => http.POST('/v1/roles', { body })}
           >
             <NameField />

@@ -11,6 +11,7 @@ import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
+import { did } from '@/ui/outcomes';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
@@ -64,7 +65,13 @@ function SecretList({ project }: InProject): ReactNode {
   };
 
   const addButton = (
-    <DialogButton label={t.add} title={t.add} description={t.hidden} onSubmit={add}>
+    <DialogButton
+      label={t.add}
+      title={t.add}
+      description={t.hidden}
+      done={({ name }) => did.create(name)}
+      onSubmit={add}
+    >
       <Form.Item
         name="name"
         label={common.name}
@@ -94,6 +101,7 @@ function SecretList({ project }: InProject): ReactNode {
                 title={`${t.replace} ${name}`}
                 description={t.hidden}
                 button={IN_ROW}
+                done={did.save(name)}
                 onSubmit={({ value }: { value: string }) => set(name, value)}
               >
                 <ValueField />
@@ -104,6 +112,7 @@ function SecretList({ project }: InProject): ReactNode {
                 title={w.remove(name)}
                 description={t.removeEffect}
                 button={IN_ROW}
+                done={did.remove(name)}
                 onSubmit={() => http.DELETE('/v1/secrets/{secret}', named(name))}
               />
             </>

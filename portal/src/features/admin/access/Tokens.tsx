@@ -45,6 +45,7 @@ const t = texts({
   noTokens: ['No tokens', '暂无令牌'],
   noTokensHint: ['A token lets a script or the CLI call the API.', '脚本或命令行可凭令牌调用 API。'],
   noSessions: ['No sessions', '暂无会话'],
+  revoked: ['The token is revoked', '令牌已撤销'],
 });
 
 const states = enumeration({
@@ -98,6 +99,7 @@ export function Tokens({ user, sessions = false }: { user?: string; sessions?: b
           title={t.revokeTitle(title(token), token.user)}
           description={t.revokeEffect}
           button={IN_ROW}
+          done={t.revoked}
           onSubmit={() => http.DELETE('/v1/tokens/{id}', { params: { path: { id: token.id } } })}
         />
       )

@@ -8,6 +8,7 @@ import { common } from '@/i18n/common';
 import { useAction } from '@/ui/actions';
 import { DialogButton } from '@/ui/Dialog';
 import { dateTime } from '@/ui/format';
+import { did } from '@/ui/outcomes';
 import { Facts, Page, Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
 import { UrlTabs } from '@/ui/UrlTabs';
@@ -45,8 +46,11 @@ type View = Schema['UserView'];
 function Actions({ user }: { user: View }): ReactNode {
   const navigate = useNavigate();
   const params = { path: { user: user.name } };
-  const change = (body: Schema['UserChange']): Promise<unknown> => http.PATCH('/v1/users/{user}', { params, body });
-  const enable = useAction(() => change({ disabled: false }));
+  const change = (body: Schema['UserChange']): Promise<{ data?: View }> =>
+    http.PATCH('/v1/users/{user}', { params, body });
+  const standing = ({ data }: { data?: View }): string =>
+    did.reach(user.name, userStates.label(data?.disabled ? 'disabled' : 'enabled'));
+  const enable = useAction(() => change({ disabled: false }), standing);
   const remove = async (): Promise<void> => {
     await http.DELETE('/v1/users/{user}', { params });
     await leave(navigate, '/admin/users');
@@ -58,6 +62,7 @@ function Actions({ user }: { user: View }): ReactNode {
         title={user.name}
         confirm={common.save}
         initialValues={{ description: user.description }}
+        done={did.save(user.name)}
         onSubmit={change}
       >
         <DescriptionField />
@@ -74,6 +79,7 @@ function Actions({ user }: { user: View }): ReactNode {
           title={t.disableTitle(user.name)}
           description={t.disableEffect}
           button={{ danger: false }}
+          done={standing}
           onSubmit={() => change({ disabled: true })}
         />
       )}
@@ -82,6 +88,7 @@ function Actions({ user }: { user: View }): ReactNode {
         label={common.remove}
         title={w.remove(user.name)}
         description={t.removeEffect}
+        done={did.remove(user.name)}
         onSubmit={remove}
       />
     </>

@@ -32,6 +32,7 @@ const t = texts({
   serviceHint: ['A service account has tokens and no password.', '服务账号只使用令牌，没有密码。'],
   passwordHint: ['Without one, the user can only use tokens.', '不设置密码则只能使用令牌。'],
   empty: ['No users yet', '暂无用户'],
+  added: ['The user is added', '用户已添加'],
 });
 
 interface NewUser {
@@ -70,6 +71,7 @@ function AddUser(): ReactNode {
       description={t.addEffect}
       button={{ type: 'primary' }}
       initialValues={{ kind: 'person' }}
+      done={t.added}
       onSubmit={add}
     >
       <NewUserFields />

@@ -29,6 +29,7 @@ const t = texts({
     'It applies at once, and never stops a run or deletes data. An empty field means no limit.',
     '立即生效，但不会终止运行或删除数据。留空表示不限。',
   ],
+  saved: ['The quota is saved', '配额已保存'],
 });
 
 type Quota = Schema['QuotaView'];
@@ -126,6 +127,7 @@ export function SetQuota({ kind, name, inRow = true }: Subject & { inRow?: boole
       confirm={common.save}
       button={{ ...(inRow && IN_ROW), disabled: !quota, onClickCapture: open }}
       initialValues={initial}
+      done={t.saved}
       onSubmit={save}
     >
       <div className="fields">

@@ -7,6 +7,7 @@ import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { required } from '@/ui/forms';
+import { did } from '@/ui/outcomes';
 import { leave } from '../leave';
 
 const t = texts({
@@ -38,6 +39,9 @@ const t = texts({
     'The plugin and its pools are removed. This is refused while they have runs.',
     '该插件及其资源池将被删除。资源池中仍有运行时无法删除。',
   ],
+  wasReset: ['The plugin is reset', '插件已重置'],
+  rollingBack: ['The rollback was accepted', '已受理回滚'],
+  swapping: ['The new version was accepted', '已受理新版本'],
 });
 
 const kinds = enumeration({ path: ['Program', '程序'], image: ['Container image', '容器镜像'] });
@@ -114,6 +118,7 @@ export function PluginActions({
           label={common.remove}
           title={title(common.remove)}
           description={t.removeEffect}
+          done={did.remove(adapter.name)}
           onSubmit={remove}
         />
       )}
@@ -121,6 +126,7 @@ export function PluginActions({
         label={t.reset}
         title={title(t.reset)}
         description={t.resetEffect}
+        done={t.wasReset}
         onSubmit={() => http.POST('/v1/adapters/{adapter}/reset', { params: { path }, body: {} })}
       />
       {plugin.previous_sha256 && (
@@ -128,6 +134,7 @@ export function PluginActions({
           label={t.rollback}
           title={title(t.rollback)}
           description={t.rollbackEffect}
+          done={t.rollingBack}
           onSubmit={() =>
             http.POST('/v1/adapters/{adapter}/rollback', { params: { path, header: header() }, body: {} })
           }
@@ -140,6 +147,7 @@ export function PluginActions({
           description={t.swapEffect}
           button={{ type: 'primary' }}
           initialValues={{ kind: 'path' }}
+          done={t.swapping}
           onSubmit={swap}
         >
           <VersionFields />

@@ -11,6 +11,7 @@ import { enumeration } from '@/ui/enumeration';
 import { dateTime, duration, number } from '@/ui/format';
 import { NodeDetail } from '@/ui/NodeDetail';
 import { NumberField } from '@/ui/NumberField';
+import { did } from '@/ui/outcomes';
 import { Facts, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
@@ -42,6 +43,7 @@ const t = texts({
     'It orders no more machines, and releases each one once it is unused.',
     '不再申请新机器，现有机器在不再使用后释放。',
   ],
+  turnedOff: ['The pool gets no more machines', '该资源池不再申请主机'],
 });
 
 const states = enumeration({
@@ -75,6 +77,7 @@ function actions({ pool, min, max, idle_s, ending }: Pool): ReactNode {
           confirm={common.save}
           button={IN_ROW}
           initialValues={{ min, max, idle: idle_s / 60 }}
+          done={did.save(pool)}
           onSubmit={save}
         >
           {(['min', 'max'] as const).map((name) => (
@@ -88,6 +91,7 @@ function actions({ pool, min, max, idle_s, ending }: Pool): ReactNode {
           title={`${t.turnOff} ${pool}`}
           description={t.turnOffEffect}
           button={IN_ROW}
+          done={t.turnedOff}
           onSubmit={() => http.DELETE('/v1/pools/{pool}/elastic', target)}
         />
       </>

@@ -40,6 +40,8 @@ const t = texts({
   putBack: ['Put back in service', '恢复服务'],
   putBackEffect: ['It is checked first, and stays out if it fails.', '将先进行检查，未通过则保持停用。'],
   none: ['Everything is in service', '所有部件均正常'],
+  returned: ['It is no longer taken out of service', '已解除停用'],
+  excluded: ['It is taken out of service', '已停用'],
 });
 
 const states = enumeration({
@@ -96,6 +98,7 @@ function putBack({ host, chip, state }: Fault): ReactNode {
       title={`${t.putBack}: ${[hostName(host), chip].filter(Boolean).join(' / ')}`}
       description={t.putBackEffect}
       button={IN_ROW}
+      done={t.returned}
       onSubmit={() => http.POST('/v1/hosts/{host}/return', { params: { path: { host } }, body: { chip } })}
     />
   );
@@ -110,6 +113,7 @@ export function Faults({ hosts }: { hosts: Query<Host[]> }): ReactNode {
       title={t.exclude}
       description={t.excludeEffect}
       initialValues={{ host: hosts.data?.length === 1 ? hosts.data[0]?.name : undefined }}
+      done={t.excluded}
       onSubmit={({ host, ...body }) => http.POST('/v1/hosts/{host}/exclude', { params: { path: { host } }, body })}
     >
       <ExcludeFields hosts={hosts.data ?? []} />

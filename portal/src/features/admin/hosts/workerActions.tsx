@@ -13,6 +13,7 @@ import { DialogButton } from '@/ui/Dialog';
 import { dateTime } from '@/ui/format';
 import { required } from '@/ui/forms';
 import { NumberField } from '@/ui/NumberField';
+import { did } from '@/ui/outcomes';
 import { IN_ROW } from '@/ui/rowActions';
 
 const t = texts({
@@ -43,6 +44,8 @@ const t = texts({
     '其证书将被吊销，重新加入需要新的邀请。',
   ],
   force: ['Give up its runs, so that their tasks are placed again', '放弃其上的运行，使任务重新调度'],
+  closed: [(name: string) => `${name} accepts no new work`, (name: string) => `${name} 不再接收新任务`],
+  opened: [(name: string) => `${name} is no longer drained`, (name: string) => `${name} 已解除排空`],
 });
 
 export function InviteWorker({ pools }: { pools: string[] }): ReactNode {
@@ -77,8 +80,10 @@ export function InviteWorker({ pools }: { pools: string[] }): ReactNode {
 export function WorkerActions({ worker: { name, drained, runs } }: { worker: Schema['WorkerView'] }): ReactNode {
   const { can } = useAccess();
   const path = { worker: name };
-  const uncordon = useAction(() => http.POST('/v1/workers/{worker}/uncordon', { params: { path }, body: {} }));
-  const drain = ({ minutes }: { minutes?: number | null }): Promise<unknown> =>
+  const service = ({ data }: { data?: Schema['WorkerView'] }): string =>
+    data?.drained ? t.closed(name) : t.opened(name);
+  const uncordon = useAction(() => http.POST('/v1/workers/{worker}/uncordon', { params: { path }, body: {} }), service);
+  const drain = ({ minutes }: { minutes?: number | null }): Promise<{ data?: Schema['WorkerView'] }> =>
     http.POST('/v1/workers/{worker}/drain', {
       params: { path },
       body: { deadline_s: minutes == null ? undefined : minutes * 60 },
@@ -96,6 +101,7 @@ export function WorkerActions({ worker: { name, drained, runs } }: { worker: Sch
           title={t.drainTitle(name)}
           description={t.drainEffect}
           button={IN_ROW}
+          done={service}
           onSubmit={drain}
         >
           <NumberField name="minutes" label={t.deadline} extra={t.deadlineHint} decimals={0} suffix={t.minutes} />
@@ -108,6 +114,7 @@ export function WorkerActions({ worker: { name, drained, runs } }: { worker: Sch
           title={t.removeTitle(name)}
           description={t.removeEffect}
           button={IN_ROW}
+          done={did.remove(name)}
           onSubmit={(query) => http.DELETE('/v1/workers/{worker}', { params: { path, query } })}
         >
           {runs > 0 && (

@@ -50,6 +50,7 @@ const t = texts({
     'Invitations that this region has issued appear here until they are used or expire.',
     '本区域发出的邀请在使用或过期之前会显示在这里。',
   ],
+  revoked: ['The invitation is revoked', '邀请已撤销'],
 });
 
 const states = enumeration({ open: ['Open', '未使用', 'accent'], revoked: ['Revoked', '已撤销'] });
@@ -111,6 +112,7 @@ export function Invitations(): ReactNode {
         title={t.revokeTitle}
         description={t.revokeEffect}
         button={IN_ROW}
+        done={t.revoked}
         onSubmit={() => http.DELETE('/v1/members/invitations/{id}', { params: { path: { id } } })}
       />
     );

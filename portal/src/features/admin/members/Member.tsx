@@ -143,7 +143,8 @@ function Details({ member }: { member: View }): ReactNode {
 
   // A new member may have the region name of an expelled one.
   const allProposals = useProposals().data ?? [];
-  const proposals = state === 'expelled' ? [] : allProposals.filter(({ region }) => region === member.region);
+  const proposals =
+    state === 'expelled' ? [] : allProposals.filter((one) => one.region === member.region && one.state !== 'rejected');
 
   const actions = mayVote && (
     <>

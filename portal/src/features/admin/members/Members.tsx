@@ -89,7 +89,7 @@ export default function Members(): ReactNode {
   const { can } = useAccess();
   const members = useMembers();
   const proposals = useProposals();
-  const proposalCount = proposals.data?.length ?? 0;
+  const proposalCount = proposals.data?.filter(({ state }) => state === 'open').length ?? 0;
 
   const list = (
     <Panel flush>

@@ -38,11 +38,12 @@ const t = texts({
   alone: ['No other members', '没有其他成员'],
   silent: ['This region does not report its paths', '该区域未报告其路径'],
   silentHint: ['It is unreachable.', '该区域不可达。'],
+  checkStarted: ['The paths are being checked', '正在检查网络路径'],
 });
 
 function Reachability({ view, mayTest }: { view: NodePaths; mayTest: boolean }): ReactNode {
   const { checked_by, observed_addresses, reachable_addresses, udp, tcp } = view.reachability;
-  const check = useAction(() => http.POST('/v1/paths/check', { body: {} }));
+  const check = useAction(() => http.POST('/v1/paths/check', { body: {} }), t.checkStarted);
   const isChecked = checked_by.length > 0;
   const status = (isOpen: boolean): ReactNode =>
     isChecked && <Status tone={isOpen ? 'success' : 'neutral'}>{isOpen ? t.open : t.closed}</Status>;

@@ -30,6 +30,7 @@ const t = texts({
   passesByItself: ['Then it passes by itself', '届时自动通过'],
   voteFor: ['Vote for it', '赞成'],
   voteAgainst: ['Vote against it', '反对'],
+  changeVote: ['Change your vote', '更改投票'],
   noVote: ['This region has no vote', '本区域无表决权'],
   final: ['Once the proposal has passed, a vote cannot be changed.', '提案通过后，投票无法更改。'],
   admit: [(region: string) => `Admit ${region}`, (region: string) => `接纳 ${region} 加入`],
@@ -152,11 +153,11 @@ function Ballot({ proposal }: { proposal: Proposal }): ReactNode {
 
   const cast = (vote: Schema['VoteChoice']): Promise<unknown> =>
     http.POST('/v1/proposals/{id}/vote', { params: { path: { id } }, body: { vote } });
-  const voteAgainst = useAction(() => cast('against'), { done: w.voted });
+  const voteAgainst = useAction(() => cast('against'), w.voted);
 
-  // Votes against exist only once all members run a release that knows them.
-
-  if (state === 'decided') return null;
+  // Only a region that voted against a rejected proposal can open it again.
+  const mayReopen = state === 'rejected' && own_vote === 'against';
+  if (state !== 'open' && !mayReopen) return null;
   if (!can_vote && !own_vote) return <span className="muted">{t.noVote}</span>;
 
   // A vote for a proposal may be the deciding one, which cannot be undone, so it is confirmed.
@@ -171,7 +172,8 @@ function Ballot({ proposal }: { proposal: Proposal }): ReactNode {
     <>
       {own_vote !== 'for' && (
         <DialogButton
-          label={t.voteFor}
+          label={mayReopen ? t.changeVote : t.voteFor}
+          confirm={t.voteFor}
           title={title}
           description={description}
           danger={danger}
@@ -224,11 +226,12 @@ export function Proposals({ proposals }: { proposals: Proposal[] }): ReactNode {
         { title: t.votes, wrap: true, cell: (proposal) => <Tally proposal={proposal} /> },
         {
           title: t.expires,
-          cell: ({ kind, expires_at }) => (
-            <Described note={kind === 'probation' && expires_at && t.passesByItself}>
-              <Time value={expires_at} />
-            </Described>
-          ),
+          cell: ({ kind, state, expires_at }) =>
+            state !== 'rejected' && (
+              <Described note={kind === 'probation' && expires_at && t.passesByItself}>
+                <Time value={expires_at} />
+              </Described>
+            ),
         },
         can('members') && actionsColumn((proposal: Proposal) => <Ballot proposal={proposal} />),
       ]}

@@ -47,6 +47,7 @@ const t = texts({
   reset: ['Reset to the configuration file', '恢复为配置文件的设置'],
   resetConfirm: ['Reset', '恢复'],
   resetEffect: ["The file's values apply again at once.", '配置文件中的设置将立即重新生效。'],
+  wasReset: ['The configuration file applies again', '已恢复为配置文件的设置'],
 });
 
 type View = Schema['SchedulingView'];
@@ -91,7 +92,14 @@ function Editor({ view }: { view: View }): ReactNode {
   };
 
   const resetButton = mayApply && view.overridden.length > 0 && (
-    <DialogButton label={t.reset} title={t.reset} description={t.resetEffect} confirm={t.resetConfirm} onSubmit={reset}>
+    <DialogButton
+      label={t.reset}
+      title={t.reset}
+      description={t.resetEffect}
+      confirm={t.resetConfirm}
+      done={t.wasReset}
+      onSubmit={reset}
+    >
       <Changes from={view.policy} to={view.configured} />
     </DialogButton>
   );

@@ -9,10 +9,10 @@ import { SelectFilter } from '@/ui/filters';
 import { Page, Panel } from '@/ui/Page';
 import { Notice } from '@/ui/states';
 import { usePaging, useQueryParams } from '@/ui/url';
-import { w } from '../words';
+import { noteStates, w } from '../words';
 import { CreditIncident } from './CreditIncident';
 import type { Note } from './decisions';
-import { noteColumns, noteStates } from './NoteTable';
+import { noteColumns } from './NoteTable';
 
 const t = texts({
   about: [

@@ -7,27 +7,18 @@ import { useAccess } from '@/api/session';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Rows, type Column } from '@/ui/DataTable';
-import { enumeration } from '@/ui/enumeration';
 import { Panel } from '@/ui/Page';
 import { actionsColumn } from '@/ui/rowActions';
 import { Time } from '@/ui/Time';
 import '../billing.css';
 import { exact } from '../currency';
-import { w } from '../words';
+import { noteStates, w } from '../words';
 import { Decisions, isOpen, type Note } from './decisions';
 
 const t = texts({
   receipt: ['Receipt', '凭证'],
   reply: [(reply: string) => `Reply: ${reply}`, (reply: string) => `答复：${reply}`],
   undelivered: ['Not delivered yet', '尚未送达服务方'],
-});
-
-export const noteStates = enumeration({
-  requested: ['Requested', '待处理', 'warning'],
-  approved: ['Approved', '已批准', 'accent'],
-  issued: ['Issued', '已生效', 'success'],
-  rejected: ['Rejected', '已驳回', 'danger'],
-  withdrawn: ['Withdrawn', '已撤回'],
 });
 
 const cause = labels({

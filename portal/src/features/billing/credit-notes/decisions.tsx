@@ -9,9 +9,11 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
+import { reached, type Stateful } from '@/ui/outcomes';
 import { IN_ROW } from '@/ui/rowActions';
 import { AmountField } from '../amounts';
 import { exact } from '../currency';
+import { noteStates } from '../words';
 
 const t = texts({
   dispute: ['Dispute', '申请减免'],
@@ -40,6 +42,7 @@ const t = texts({
   withdraw: ['Withdraw', '撤回'],
   withdrawTitle: ['Withdraw this request?', '撤回该申请？'],
   withdrawEffect: ['The charge stands.', '费用保持不变。'],
+  creditNote: ['Credit note', '费用减免'],
 });
 
 export type Note = Schema['CreditNoteView'];
@@ -89,7 +92,7 @@ export function Decisions({ note }: { note: Note }): ReactNode {
   const { region } = useAccess();
   const { state, buyer, provider, amount_micro, currency } = note;
   const params = { path: { note: note.id } };
-  const approve = ({ amount, note: reply }: Values): Promise<unknown> =>
+  const approve = ({ amount, note: reply }: Values): Promise<Stateful> =>
     http.POST('/v1/credit-notes/{note}/approve', {
       params,
       body: { amount_micro: amount, note: reply || undefined },
@@ -103,6 +106,7 @@ export function Decisions({ note }: { note: Note }): ReactNode {
           description={t.approveEffect(buyer, exact(amount_micro, currency))}
           button={IN_ROW}
           initialValues={{ amount: amount_micro }}
+          done={reached(t.creditNote, noteStates.label)}
           onSubmit={approve}
         >
           <AmountField label={t.credit} currency={currency} />
@@ -110,12 +114,13 @@ export function Decisions({ note }: { note: Note }): ReactNode {
         </DialogButton>
       )}
       {provider === region && isOpen(note) && (
-        <DialogButton<{ note: string }, unknown>
+        <DialogButton<{ note: string }, Stateful>
           danger
           label={t.reject}
           title={t.rejectTitle}
           description={t.rejectEffect}
           button={IN_ROW}
+          done={reached(t.creditNote, noteStates.label)}
           onSubmit={(decision) => http.POST('/v1/credit-notes/{note}/reject', { params, body: decision })}
         >
           <NoteField label={t.reply} />
@@ -127,6 +132,7 @@ export function Decisions({ note }: { note: Note }): ReactNode {
           title={t.withdrawTitle}
           description={t.withdrawEffect}
           button={IN_ROW}
+          done={reached(t.creditNote, noteStates.label)}
           onSubmit={() => http.POST('/v1/credit-notes/{note}/withdraw', { params })}
         />
       )}

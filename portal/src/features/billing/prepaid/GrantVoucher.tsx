@@ -23,6 +23,7 @@ const t = texts({
   ],
   lastDay: ['Last day', '有效期至'],
   zone: ['In the billing time zone.', '按计费时区。'],
+  granted: ['The voucher is granted', '算力券已发放'],
 });
 
 type Values = Record<'id' | 'holder' | 'issuer' | 'currency' | 'expires', string> & { amount: number };
@@ -40,6 +41,7 @@ export function GrantVoucher(): ReactNode {
       description={t.effect}
       button={{ type: 'primary' }}
       initialValues={{ currency }}
+      done={t.granted}
       onSubmit={grant}
     >
       <div className="fields">

@@ -14,6 +14,7 @@ import { DialogButton } from '@/ui/Dialog';
 import { downloadCsv } from '@/ui/download';
 import { enumeration } from '@/ui/enumeration';
 import { dateTime, number } from '@/ui/format';
+import { reached } from '@/ui/outcomes';
 import { Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
@@ -100,6 +101,7 @@ function revoke({ id }: Voucher): ReactNode {
       title={t.revokeTitle(id)}
       description={t.revokeEffect}
       button={IN_ROW}
+      done={reached(id, states.label)}
       onSubmit={() => http.POST('/v1/vouchers/{voucher}/revoke', { params: { path: { voucher: id } } })}
     />
   );

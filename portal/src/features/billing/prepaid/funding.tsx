@@ -34,6 +34,8 @@ const t = texts({
   notice: ['Notice before runs are stopped', '停止任务前的通知期'],
   hours: ['hours', '小时'],
   unchanged: ['Unchanged; at first 72', '保持不变；默认 72'],
+  recorded: ['The amount is recorded', '金额已入账'],
+  limitSaved: ['The credit limit is saved', '信用额度已保存'],
 });
 
 type Account = Schema['PrepaidView'];
@@ -77,6 +79,7 @@ export function TopUp(props: Props): ReactNode {
       description={t.topUpEffect}
       button={props.account && IN_ROW}
       initialValues={useInitial(props)}
+      done={t.recorded}
       onSubmit={save}
     >
       <AccountFields {...props} />
@@ -129,6 +132,7 @@ export function SetLimit(props: Props): ReactNode {
         amount: limit ?? undefined,
         hours: account && account.notice_s / 3600,
       }}
+      done={t.limitSaved}
       onSubmit={save}
     >
       <AccountFields {...props} />

@@ -36,6 +36,7 @@ const t = texts({
     (region: string) => `${region} 对该标识提出争议。`,
   ],
   refused: ['The registry refused a change.', '注册表拒绝了一项变更。'],
+  retired: ['The identifier is retired', '标识已注销'],
 });
 
 type View = Schema['IdentifierView'];
@@ -50,7 +51,14 @@ function Actions({ identifier: { key, revision } }: { identifier: View }): React
   return (
     <>
       <Button onClick={() => navigate('revise')}>{t.revise}</Button>
-      <DialogButton danger label={t.retire} title={t.retireTitle} description={t.retireHelp} onSubmit={retire}>
+      <DialogButton
+        danger
+        label={t.retire}
+        title={t.retireTitle}
+        description={t.retireHelp}
+        done={t.retired}
+        onSubmit={retire}
+      >
         <Form.Item name="successor" label={t.successor} extra={t.successorHelp}>
           <Input />
         </Form.Item>

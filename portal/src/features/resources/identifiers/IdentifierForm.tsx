@@ -3,16 +3,17 @@
 import { DeleteOutlined, PlusOutlined } from '@ant-design/icons';
 import { useMutation, useQuery } from '@tanstack/react-query';
 import { AutoComplete, Button, Form, Input, Select } from 'antd';
-import { useState, type ReactNode } from 'react';
+import { type ReactNode } from 'react';
 import { useNavigate, useParams } from 'react-router';
 import { api, body, http, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { required, showFieldErrors } from '@/ui/forms';
+import { required } from '@/ui/forms';
 import { NumberField } from '@/ui/NumberField';
 import { Page, Panel } from '@/ui/Page';
-import { ErrorAlert, Loaded } from '@/ui/states';
+import { RequestForm } from '@/ui/RequestForm';
+import { Loaded } from '@/ui/states';
 import { nameOf, useTable, type Entry, type Table } from '../codes';
 import { Anatomy } from './Anatomy';
 import { fieldLabel, partLabel } from './segments';
@@ -90,7 +91,6 @@ function Editor({
 }): ReactNode {
   const [form] = Form.useForm<Fields>();
   const navigate = useNavigate();
-  const [placed, setPlaced] = useState(false);
   const locked = current !== undefined;
   const preview = useMutation({
     mutationFn: async (values: Fields) => {
@@ -99,7 +99,6 @@ function Editor({
       const { cpi } = await body(http.POST('/v1/identifiers:encode', { body: fields }));
       return body(http.POST('/v1/identifiers:decode', { body: { cpi } }));
     },
-    onError: (error) => setPlaced(showFieldErrors(form, error)),
   });
   const save = useMutation({
     mutationFn: (cpi: string) =>
@@ -123,15 +122,27 @@ function Editor({
   );
   const edited = (): void => [preview, save].forEach((mutation) => mutation.reset());
 
+  const buttons = (
+    <div className="row">
+      <Button type={preview.data ? 'default' : 'primary'} htmlType="submit" loading={preview.isPending}>
+        {t.preview}
+      </Button>
+      {preview.data && (
+        <Button type="primary" loading={save.isPending} onClick={() => save.mutate(preview.data.cpi)}>
+          {current ? common.save : t.submit}
+        </Button>
+      )}
+    </div>
+  );
   return (
-    <Form
+    <RequestForm
       form={form}
       className="stack"
-      layout="vertical"
       initialValues={initial}
       onValuesChange={edited}
       onFinish={preview.mutate}
-      scrollToFirstError
+      error={save.error ?? preview.error}
+      footer={buttons}
     >
       <Panel title={partLabel('x')}>
         <div className="fields">
@@ -174,18 +185,7 @@ function Editor({
           <Anatomy description={preview.data.description} />
         </Panel>
       )}
-      <ErrorAlert error={save.error ?? (placed ? null : preview.error)} />
-      <div className="row">
-        <Button type={preview.data ? 'default' : 'primary'} htmlType="submit" loading={preview.isPending}>
-          {t.preview}
-        </Button>
-        {preview.data && (
-          <Button type="primary" loading={save.isPending} onClick={() => save.mutate(preview.data.cpi)}>
-            {current ? common.save : t.submit}
-          </Button>
-        )}
-      </div>
-    </Form>
+    </RequestForm>
   );
 }
 

@@ -13,7 +13,7 @@ import { DialogButton } from '@/ui/Dialog';
 import { Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
-import { factColumns, nameOf, words, type Machine } from './machine';
+import { factColumns, machineState, nameOf, words, type Machine } from './machine';
 
 const t = texts({
   title: ['Hosted machines', '本区域承载的主机'],
@@ -40,6 +40,7 @@ function actions(machine: Machine): ReactNode {
         <DialogButton
           {...dialog(words.stop)}
           description={t.stopEffect}
+          done={machineState}
           onSubmit={() => http.POST('/v1/hosted-machines/{id}/stop', { ...target, body: {} })}
         />
       )}
@@ -47,6 +48,7 @@ function actions(machine: Machine): ReactNode {
         <DialogButton
           {...dialog(words.delete)}
           description={t.deleteEffect}
+          done={machineState}
           onSubmit={() => http.DELETE('/v1/hosted-machines/{id}', target)}
         />
       )}

@@ -15,7 +15,7 @@ import { Page, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
 import { Hosted } from './Hosted';
-import { factColumns, nameOf, words, type Machine } from './machine';
+import { factColumns, machineState, nameOf, words, type Machine } from './machine';
 import { Operations } from './Operations';
 import { CreateMachine, ResizeMachine } from './Order';
 import { Provision } from './Provision';
@@ -62,6 +62,7 @@ function Actions({ machine, isManual }: { machine: Machine; isManual: boolean })
         <DialogButton
           {...dialog(t.start)}
           description={t.startEffect(money(machine.price_hour_micro, currency))}
+          done={machineState}
           onSubmit={() => http.POST('/v1/machines/{machine}/start', { ...target, body: {} })}
         />
       )}
@@ -69,6 +70,7 @@ function Actions({ machine, isManual }: { machine: Machine; isManual: boolean })
         <DialogButton
           {...dialog(words.stop)}
           description={t.stopEffect(money(machine.stopped_hour_micro, currency))}
+          done={machineState}
           onSubmit={() => http.POST('/v1/machines/{machine}/stop', { ...target, body: {} })}
         />
       )}
@@ -76,6 +78,7 @@ function Actions({ machine, isManual }: { machine: Machine; isManual: boolean })
         <DialogButton
           {...dialog(t.restart)}
           description={t.restartEffect}
+          done={machineState}
           onSubmit={() => http.POST('/v1/machines/{machine}/restart', { ...target, body: {} })}
         />
       )}
@@ -85,6 +88,7 @@ function Actions({ machine, isManual }: { machine: Machine; isManual: boolean })
           {...dialog(words.delete)}
           danger
           description={t.deleteEffect}
+          done={machineState}
           onSubmit={() => http.DELETE('/v1/machines/{machine}', target)}
         />
       )}

@@ -17,7 +17,7 @@ import { NumberField } from '@/ui/NumberField';
 import { Facts } from '@/ui/Page';
 import { IN_ROW } from '@/ui/rowActions';
 import { ErrorAlert } from '@/ui/states';
-import { GIB, nameOf, priceOf, sizeOf, words, type Machine } from './machine';
+import { GIB, machineState, nameOf, priceOf, sizeOf, words, type Machine } from './machine';
 
 const t = texts({
   create: ['Create a machine', '创建主机'],
@@ -235,6 +235,7 @@ export function CreateMachine(): ReactNode {
       width={600}
       button={{ type: 'primary', disabled: projects.length === 0 }}
       initialValues={{ project }}
+      done={(data) => machineState({ data })}
       ask={quoteMachine}
     >
       <DraftFields projects={projects} />
@@ -251,6 +252,7 @@ export function ResizeMachine({ machine }: { machine: Machine }): ReactNode {
       description={t.resizeEffect}
       width={600}
       button={IN_ROW}
+      done={(data) => machineState({ data })}
       onSubmit={(size) => resize(machine, size)}
     >
       <SizeFields current={machine.size} />

@@ -34,6 +34,7 @@ const t = texts({
     (price: string) => `每小时标价：整机 ${price}，按所占份额计费。`,
   ],
   ready: [(time: string) => `Ready in about ${time}.`, (time: string) => `预计 ${time}后就绪。`],
+  ordered: ['The machine is ordered', '已订购主机'],
 });
 
 type Pool = Schema['PricedPool'];
@@ -159,6 +160,7 @@ export function Provision({ pools }: { pools: Pool[] }): ReactNode {
       width={600}
       button={{ disabled: kinds.length === 0 || projects.length === 0 }}
       initialValues={{ project: proposed, kind: kinds[0]?.key, cores: 2, memory: 4, storage: 0, chips: 1 }}
+      done={t.ordered}
       onSubmit={order}
     >
       <Fields kinds={kinds} projects={projects} />

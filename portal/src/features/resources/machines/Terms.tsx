@@ -30,6 +30,7 @@ const t = texts({
     '每行一个，例如 10.20.0.0/16。ssh 和端口转发只连接这些网络。',
   ],
   firstAddresses: ["Each machine's first addresses", '各主机最初的地址'],
+  saved: ['The terms are saved', '条款已保存'],
 });
 
 type Terms = Schema['MachineTerms'];
@@ -89,6 +90,7 @@ function Edit({ pool, values }: { pool: string; values: Values }): ReactNode {
       confirm={common.save}
       description={t.effect}
       initialValues={values}
+      done={t.saved}
       onSubmit={(edited) =>
         http.PATCH('/v1/pools/{pool}/machines', { params: { path: { pool } }, body: change(values, edited) })
       }

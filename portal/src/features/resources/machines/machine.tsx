@@ -8,6 +8,7 @@ import type { Column } from '@/ui/DataTable';
 import { enumeration } from '@/ui/enumeration';
 import { bytes, dateTime, milli, money } from '@/ui/format';
 import { NodeDetail } from '@/ui/NodeDetail';
+import { did } from '@/ui/outcomes';
 
 export type Machine = Schema['RentedMachine'];
 
@@ -105,4 +106,9 @@ export function factColumns(): Column<Machine>[] {
     { title: words.size, wrap: true, secondary: true, cell: sizeOf },
     { title: words.price, secondary: true, cell: priceOf },
   ];
+}
+
+/** The message after a change. */
+export function machineState({ data }: { data?: Machine }): string {
+  return data ? did.reach(nameOf(data), states.label(data.state)) : '';
 }

@@ -27,6 +27,8 @@ const t = texts({
   rejectHelp: ['The evidence stays. The appellant sees your reason.', '该记录将保留，申诉方可看到驳回原因。'],
   none: ['No appeals', '暂无申诉'],
   noneHelp: ["An entry in a score's history can be appealed there.", '可在评分的变动记录中对某条记录提出申诉。'],
+  upheld: ['The appeal is upheld', '申诉已成立'],
+  rejected: ['The appeal is rejected', '申诉已驳回'],
 });
 
 function Decision({ appeal }: { appeal: Schema['AppealView'] }): ReactNode {
@@ -46,6 +48,7 @@ function Decision({ appeal }: { appeal: Schema['AppealView'] }): ReactNode {
         button={{ size: 'small' }}
         title={t.uphold}
         description={t.upholdHelp}
+        done={t.upheld}
         onSubmit={decide(true)}
       >
         <ReasonField optional />
@@ -56,6 +59,7 @@ function Decision({ appeal }: { appeal: Schema['AppealView'] }): ReactNode {
         button={{ size: 'small' }}
         title={words.reject}
         description={t.rejectHelp}
+        done={t.rejected}
         onSubmit={decide(false)}
       >
         <ReasonField />

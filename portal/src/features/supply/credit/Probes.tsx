@@ -33,6 +33,7 @@ const t = texts({
   cores: ['cores', '核'],
   chips: ['chips', '卡'],
   none: ['No probe has run', '尚未进行核验'],
+  started: ['The probe has started', '探测已开始'],
 });
 
 const stateLabel = labels({
@@ -72,7 +73,7 @@ function Start(): ReactNode {
   const start = ({ target }: { target: string }): Promise<unknown> =>
     http.POST('/v1/credit/probes', { body: JSON.parse(target) as Schema['NewProbe'] });
   return (
-    <DialogButton label={t.start} title={t.start} description={t.startHelp} onSubmit={start}>
+    <DialogButton label={t.start} title={t.start} description={t.startHelp} done={t.started} onSubmit={start}>
       <Form.Item name="target" label={words.serverClass} rules={required()}>
         <Select showSearch={{ optionFilterProp: 'label' }} options={options} />
       </Form.Item>

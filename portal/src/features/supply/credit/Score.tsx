@@ -40,6 +40,7 @@ const t = texts({
     '请说明该记录有误的理由，由持有该记录的区域裁定。',
   ],
   none: ['No evidence yet', '暂无记录'],
+  filed: ['The appeal is filed', '申诉已提交'],
 });
 
 const citationLabel = labels({
@@ -111,6 +112,7 @@ function History({ score: { subject, holder } }: { score: Score }): ReactNode {
           button={{ size: 'small' }}
           title={t.appeal}
           description={t.appealHelp}
+          done={t.filed}
           onSubmit={file}
         >
           <ReasonField />

@@ -11,6 +11,7 @@ import { useAction } from '@/ui/actions';
 import { DialogButton } from '@/ui/Dialog';
 import { FilePicker } from '@/ui/FilePicker';
 import { bytes } from '@/ui/format';
+import { did } from '@/ui/outcomes';
 import { Panel } from '@/ui/Page';
 import { Time } from '@/ui/Time';
 import { fileRules, words } from '../shared';
@@ -23,19 +24,17 @@ const t = texts({
   attachments: ['Attachments', '附件'],
   attach: ['Attach a file', '添加附件'],
   removeTitle: [(name: string) => `Remove ${name}?`, (name: string) => `删除 ${name}？`],
+  attached: ['The file is attached', '附件已添加'],
 });
 
 export function Comments({ order }: { order: Order }): ReactNode {
   const [text, setText] = useState('');
   const writes = order.actions.includes('comment');
-  const comment = useAction(
-    async () => {
-      const params = { path: { order: order.id }, header: { 'Idempotency-Key': idempotencyKey() } };
-      await http.POST('/v1/orders/{order}/comments', { params, body: { text } });
-      setText('');
-    },
-    { quiet: true },
-  );
+  const comment = useAction(async () => {
+    const params = { path: { order: order.id }, header: { 'Idempotency-Key': idempotencyKey() } };
+    await http.POST('/v1/orders/{order}/comments', { params, body: { text } });
+    setText('');
+  }, null);
   if (!writes && order.comments.length === 0) return null;
   return (
     <Panel title={t.comments}>
@@ -78,6 +77,7 @@ export function Attachments({ order }: { order: Order }): ReactNode {
       label={common.add}
       button={{ size: 'small' }}
       title={t.attach}
+      done={t.attached}
       onSubmit={({ file }: { file: File }) => upload(path, file, { file_name: file.name })}
     >
       <Form.Item name="file" label={words.file} rules={fileRules()}>
@@ -101,6 +101,7 @@ export function Attachments({ order }: { order: Order }): ReactNode {
               label={common.remove}
               button={{ size: 'small', type: 'text' }}
               title={t.removeTitle(name)}
+              done={did.remove(name)}
               onSubmit={() =>
                 http.DELETE('/v1/orders/{order}/attachments/{id}', { params: { path: { order: order.id, id } } })
               }

@@ -84,7 +84,7 @@ function Command({ id }: { id: string }): ReactNode {
 function Work({ order }: { order: Order }): ReactNode {
   const tick = useAction(
     (item: number, checked: boolean) => act(order, { action: checked ? 'check' : 'uncheck', item, revision: null }),
-    { quiet: true },
+    null,
   );
   if (!order.instructions && order.checklist.length === 0) return null;
   return (

@@ -45,6 +45,8 @@ const t = texts({
     '新工单将使用更通用的模板，未结束的工单不受影响。',
   ],
   none: ['Orders use the built-in template', '工单正在使用内置模板'],
+  saved: ['The template is saved', '模板已保存'],
+  removed: ['The template is removed', '模板已删除'],
 });
 
 type Layer = Schema['TemplateLayer'];
@@ -122,6 +124,7 @@ function Editor({ layer }: { layer?: Layer }): ReactNode {
         kind: layer?.kind ?? '*',
         checklist: layer?.settings.checklist?.join('\n'),
       }}
+      done={t.saved}
       onSubmit={save}
     >
       <div className="fields">
@@ -183,6 +186,7 @@ function Actions({ layer }: { layer: Layer }): ReactNode {
           button={{ size: 'small' }}
           title={t.removeTitle}
           description={t.removeHelp}
+          done={t.removed}
           onSubmit={remove}
         />
       )}

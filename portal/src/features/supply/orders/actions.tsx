@@ -9,9 +9,10 @@ import { CodeBlock } from '@/ui/Copy';
 import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
 import { NumberField } from '@/ui/NumberField';
+import { reached, type Stateful } from '@/ui/outcomes';
 import { Facts } from '@/ui/Page';
 import { ReasonField, words } from '../shared';
-import type { Order } from './labels';
+import { stateLabel, type Order } from './labels';
 
 const t = texts({
   claim: ['Start work', '开始处理'],
@@ -47,13 +48,17 @@ const t = texts({
     '其中包含机密信息，请确认周围无人查看屏幕。',
   ],
   show: ['Show', '显示'],
+  delivered: ['The access details are saved', '登录信息已保存'],
+  extended: ['The due date is changed', '期限已修改'],
+  assigned: ['The order is assigned', '工单已指派'],
+  order: ['Work order', '工单'],
 });
 
 type Request = Schema['OrderActionRequest'];
 type Access = Schema['MachineAccess'];
 
 /** Fails with a conflict if someone else has changed the order since it was read. */
-export function act(order: Order, request: Request): Promise<unknown> {
+export function act(order: Order, request: Request): Promise<Stateful> {
   return http.POST('/v1/orders/{order}/actions', {
     params: { path: { order: order.id } },
     body: { revision: order.revision, ...request },
@@ -73,6 +78,7 @@ function Deliver({ order }: { order: Order }): ReactNode {
       title={t.deliver}
       description={t.deliverHelp}
       confirm={t.handOver}
+      done={t.delivered}
       onSubmit={deliver}
     >
       <div className="fields">
@@ -128,7 +134,8 @@ function accessDetails({ host, port, user, password, private_key: key, notes }: 
 
 export function OrderActions({ order }: { order: Order }): ReactNode {
   const may = (action: Request['action']): boolean => order.actions.includes(action);
-  const simple = useAction((action: Request['action']) => act(order, { action }));
+  const orderState = reached(t.order, stateLabel);
+  const simple = useAction((action: Request['action']) => act(order, { action }), orderState);
   const button = (action: Request['action'], label: string, primary = true): ReactNode =>
     may(action) && (
       <Button type={primary ? 'primary' : 'default'} disabled={simple.pending} onClick={() => simple.run(action)}>
@@ -142,6 +149,7 @@ export function OrderActions({ order }: { order: Order }): ReactNode {
         label={label}
         title={title}
         description={t.endHelp}
+        done={orderState}
         onSubmit={({ reason }: Partial<Request>) => act(order, { action, reason })}
       >
         <ReasonField />
@@ -157,7 +165,7 @@ export function OrderActions({ order }: { order: Order }): ReactNode {
       {ending('cancel', t.cancel, t.cancelTitle)}
       {ending('reject', words.reject, t.rejectTitle)}
       {may('extend') && (
-        <DialogButton label={t.extend} title={t.extendTitle} onSubmit={extend}>
+        <DialogButton label={t.extend} title={t.extendTitle} done={t.extended} onSubmit={extend}>
           <Form.Item name="due_at" label={t.due} rules={required()}>
             <Input type="datetime-local" />
           </Form.Item>
@@ -168,6 +176,7 @@ export function OrderActions({ order }: { order: Order }): ReactNode {
         <DialogButton
           label={t.assign}
           title={t.assign}
+          done={t.assigned}
           onSubmit={({ assignee }: Partial<Request>) => act(order, { action: 'assign', assignee: assignee?.trim() })}
         >
           <Form.Item name="assignee" label={t.assignee} rules={required()}>

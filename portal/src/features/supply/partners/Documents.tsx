@@ -9,6 +9,7 @@ import { Rows } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { FilePicker } from '@/ui/FilePicker';
 import { required } from '@/ui/forms';
+import { did } from '@/ui/outcomes';
 import { Panel } from '@/ui/Page';
 import { Notice } from '@/ui/states';
 import { Status } from '@/ui/Status';
@@ -31,6 +32,7 @@ const t = texts({
   removeTitle: [(name: string) => `Remove ${name}?`, (name: string) => `删除 ${name}？`],
   removeHelp: ['The file is deleted for good.', '该文件将被永久删除。'],
   none: ['No documents', '暂无资质材料'],
+  uploaded: ['The document is uploaded', '文件已上传'],
 });
 
 interface Values {
@@ -52,6 +54,7 @@ export function Documents({ partner }: { partner: Partner }): ReactNode {
       title={t.uploadTitle}
       description={t.uploadHelp}
       initialValues={{ kind: 'business-licence' }}
+      done={t.uploaded}
       onSubmit={({ file, ...query }: Values) => upload(path, file, { ...query, file_name: file.name })}
     >
       <Form.Item name="file" label={words.file} rules={fileRules()}>
@@ -108,6 +111,7 @@ export function Documents({ partner }: { partner: Partner }): ReactNode {
                   button={{ size: 'small' }}
                   title={t.removeTitle(name)}
                   description={t.removeHelp}
+                  done={did.remove(name)}
                   onSubmit={() =>
                     http.DELETE('/v1/partners/{partner}/documents/{id}', {
                       params: { path: { partner: partner.name, id } },

@@ -33,6 +33,7 @@ const t = texts({
   current: ['The current month', '本月'],
   by: ['Set by', '设置人'],
   none: ['No margin: the partner gets all revenue', '未设置分成，收入全部归合作伙伴'],
+  saved: ['The margin is saved', '分成比例已保存'],
 });
 
 interface Values {
@@ -70,7 +71,14 @@ export function Margins({ partner, pools }: { partner: string; pools: string[] }
       body: { percent_micro: percent, from, pool: pool || undefined },
     });
   const set = can('settle') && (
-    <DialogButton label={t.set} title={t.set} description={t.effect} confirm={common.save} onSubmit={save}>
+    <DialogButton
+      label={t.set}
+      title={t.set}
+      description={t.effect}
+      confirm={common.save}
+      done={t.saved}
+      onSubmit={save}
+    >
       <Fields pools={pools} />
     </DialogButton>
   );

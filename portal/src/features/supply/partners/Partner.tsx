@@ -8,6 +8,7 @@ import { useAccess } from '@/api/session';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
+import { did, reached, type Stateful } from '@/ui/outcomes';
 import { Facts, Page, Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
 import { Definitions } from '../pools/Definitions';
@@ -87,7 +88,7 @@ function Decisions({ partner }: { partner: Partner }): ReactNode {
     ['approved', 'expired', 'suspended'].includes(state) && partner.documents.some((one) => !one.accepted_by);
   return [...DECISIONS[state], ...(renewal ? (['approve'] as const) : [])].map((action) => {
     const adverse = ['reject', 'suspend', 'end'].includes(action);
-    const decide = ({ reason }: { reason?: string }): Promise<unknown> =>
+    const decide = ({ reason }: { reason?: string }): Promise<Stateful> =>
       http.POST('/v1/partners/{partner}/decisions', {
         params: { path: { partner: name } },
         body: { action, reason, revision },
@@ -100,6 +101,7 @@ function Decisions({ partner }: { partner: Partner }): ReactNode {
         button={{ type: action === 'approve' ? 'primary' : 'default' }}
         title={`${actionLabel(action)}: ${name}`}
         description={actionHelp(action)}
+        done={reached(name, stateLabel)}
         onSubmit={decide}
       >
         {adverse && <ReasonField />}
@@ -127,6 +129,7 @@ function Edit({ partner }: { partner: Partner }): ReactNode {
       confirm={common.save}
       width={760}
       initialValues={partner}
+      done={did.save(partner.name)}
       onSubmit={save}
     >
       {sponsor && (

@@ -46,6 +46,7 @@ const t = texts({
     'A partner applies, uploads its qualification documents, and is then approved.',
     '合作伙伴需先提交申请并上传资质材料，经批准后方可接入。',
   ],
+  applied: ['The application is recorded', '申请已登记'],
 });
 
 function Apply(): ReactNode {
@@ -68,6 +69,7 @@ function Apply(): ReactNode {
       confirm={sponsor ? common.add : t.submit}
       width={760}
       initialValues={{ contacts: [{ name: '' }] }}
+      done={t.applied}
       onSubmit={apply}
     >
       <Form.Item name="name" label={t.shortName} extra={t.shortNameHelp} rules={required()}>

@@ -28,6 +28,7 @@ const t = texts({
   advance: ['It is an advance, and may exceed the balance', '属于预付款，可以超过应付余额'],
   by: ['Recorded by', '登记人'],
   none: ['No payouts yet', '暂无付款记录'],
+  recorded: ['The payout is recorded', '付款已登记'],
 });
 
 interface Values {
@@ -57,6 +58,7 @@ export function Payouts({ partner, owed }: { partner: string; owed?: Schema['Par
       title={t.record}
       description={t.effect}
       initialValues={owed && { currency: owed.currency, amount: round(owed.balance_micro, owed.currency) }}
+      done={t.recorded}
       onSubmit={save}
     >
       <div className="fields">

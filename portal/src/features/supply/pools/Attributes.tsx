@@ -9,6 +9,7 @@ import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { MISSING } from '@/ui/format';
+import { did } from '@/ui/outcomes';
 import { Facts, Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
 import type { Definition } from './labels';
@@ -83,6 +84,7 @@ function Editor({ pool, stated }: { pool: Definition; stated: Stated }): ReactNo
       title={`${t.set}: ${pool.name}`}
       description={t.description}
       initialValues={initialValues}
+      done={did.save(pool.name)}
       onSubmit={(values: Schema['PoolAttributesChange']) =>
         http.POST('/v1/pool-definitions/{pool}/attributes', { params: { path: { pool: pool.name } }, body: values })
       }

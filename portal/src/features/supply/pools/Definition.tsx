@@ -35,6 +35,9 @@ const t = texts({
     'This pool is not defined at run time. Change it at its source.',
     '该资源池不是在运行时定义的，请在其来源处修改。',
   ],
+  activated: [(name: string) => `${name} is activated`, (name: string) => `${name} 已启用`],
+  deactivated: [(name: string) => `${name} is deactivated`, (name: string) => `${name} 已停用`],
+  retired: [(name: string) => `${name} is retired`, (name: string) => `${name} 已注销`],
 });
 
 type Verb = 'activate' | 'deactivate' | 'retire';
@@ -68,6 +71,7 @@ function Moves({ pool, serverClass }: { pool: Definition; serverClass?: string }
       button={{ size: serverClass ? 'small' : undefined }}
       title={`${verbLabel(verb)}: ${serverClass ?? pool.name}`}
       description={verbHelp(verb)}
+      done={t[`${verb}d`](serverClass ?? pool.name)}
       onSubmit={() =>
         http.POST(`/v1/pool-definitions/{pool}/${verb}`, {
           params: { path: { pool: pool.name } },

@@ -8,9 +8,11 @@ import { useNavigate, useParams } from 'react-router';
 import { body, http, type Schema } from '@/api/client';
 import { labels, pick, texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { required, showFieldErrors } from '@/ui/forms';
+import { required } from '@/ui/forms';
+import { did } from '@/ui/outcomes';
 import { Page, Panel } from '@/ui/Page';
-import { ErrorAlert, Loaded } from '@/ui/states';
+import { RequestForm } from '@/ui/RequestForm';
+import { Loaded } from '@/ui/states';
 import { definitionPath } from '../shared';
 import { NewAttributes } from './Attributes';
 import { Changes, Notes } from './Changes';
@@ -25,6 +27,7 @@ const t = texts({
   ],
   addClass: ['Add a server class', '添加服务器规格'],
   example: [(value: string) => `e.g. ${value}`, (value: string) => `如 ${value}`],
+  submitted: ['Nothing changes until the submission is approved', '提交获批之前不会生效'],
 });
 
 const unitLabel = labels({
@@ -146,7 +149,6 @@ function valuesOf({ name, definition }: Definition): Values {
 
 function Editor({ schema, current }: { schema: FormSchema; current?: Definition }): ReactNode {
   const [form] = Form.useForm<Values>();
-  const [placed, setPlaced] = useState(false);
   const [review, setReview] = useState(false);
   const { message } = App.useApp();
   const navigate = useNavigate();
@@ -162,12 +164,11 @@ function Editor({ schema, current }: { schema: FormSchema; current?: Definition 
     );
   const preview = useMutation({
     mutationFn: (values: Values) => post(values, true),
-    onError: (error) => setPlaced(showFieldErrors(form, error)),
   });
   const save = useMutation({
     mutationFn: (values: Values) => post(values, false),
     onSuccess: ({ submission, pools }) => {
-      void message.success(common.done);
+      void message.success(submission ? t.submitted : did.save(pools[0]?.pool ?? ''));
       return navigate(submission ? `/supply/submissions/${submission}` : definitionPath(pools[0]?.pool ?? ''));
     },
   });
@@ -175,15 +176,32 @@ function Editor({ schema, current }: { schema: FormSchema; current?: Definition 
   const item = classes?.items;
   const edited = (): void => [preview, save].forEach((mutation) => mutation.reset());
 
+  const buttons = (
+    <div className="row">
+      <Button type={preview.data ? 'default' : 'primary'} htmlType="submit" loading={preview.isPending}>
+        {names.preview}
+      </Button>
+      {preview.isSuccess && (
+        <>
+          <Button type="primary" loading={save.isPending} onClick={() => save.mutate(preview.variables)}>
+            {common.save}
+          </Button>
+          <Checkbox checked={review} onChange={(event) => setReview(event.target.checked)}>
+            {names.review}
+          </Checkbox>
+        </>
+      )}
+    </div>
+  );
   return (
-    <Form
+    <RequestForm
       form={form}
       className="stack"
-      layout="vertical"
       initialValues={current ? valuesOf(current) : { classes: [{}] }}
       onValuesChange={edited}
       onFinish={preview.mutate}
-      scrollToFirstError
+      error={save.error ?? preview.error}
+      footer={buttons}
     >
       <Panel title={title(schema)}>
         <Fields schema={schema} locked={current && 'pool'} />
@@ -228,23 +246,7 @@ function Editor({ schema, current }: { schema: FormSchema; current?: Definition 
           <Changes pools={preview.data.pools} />
         </Panel>
       )}
-      <ErrorAlert error={save.error ?? (placed ? null : preview.error)} />
-      <div className="row">
-        <Button type={preview.data ? 'default' : 'primary'} htmlType="submit" loading={preview.isPending}>
-          {names.preview}
-        </Button>
-        {preview.isSuccess && (
-          <>
-            <Button type="primary" loading={save.isPending} onClick={() => save.mutate(preview.variables)}>
-              {common.save}
-            </Button>
-            <Checkbox checked={review} onChange={(event) => setReview(event.target.checked)}>
-              {names.review}
-            </Checkbox>
-          </>
-        )}
-      </div>
-    </Form>
+    </RequestForm>
   );
 }
 

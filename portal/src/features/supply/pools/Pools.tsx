@@ -38,6 +38,7 @@ const t = texts({
     'Choose the sources in order, the strongest first. Among the others the latest value wins, and discovery comes last.',
     '请按优先级从高到低依次选择来源。未选择的来源中以最新的值为准，插件发现排在最后。',
   ],
+  precedenceSaved: ['The order of the sources is saved', '来源优先级已保存'],
 });
 
 const SOURCES = ['discovery', 'manual', 'form', 'api', 'import'];
@@ -84,6 +85,7 @@ function Conflicts(): ReactNode {
       description={t.precedenceHelp}
       confirm={common.save}
       initialValues={precedence}
+      done={t.precedenceSaved}
       onSubmit={(values: Schema['Precedence']) => http.PUT('/v1/pool-precedence', { body: values })}
     >
       <Form.Item name="sources" label={names.source}>

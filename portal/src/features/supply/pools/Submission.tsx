@@ -28,6 +28,9 @@ const t = texts({
   ],
   approveHelp: ['The changes apply at once.', '批准后变更立即生效。'],
   withdraw: ['Withdraw', '撤回'],
+  withdrawn: ['The submission is withdrawn', '提交已撤回'],
+  rejected: ['The submission is rejected', '提交已驳回'],
+  approved: ['The submission is approved', '提交已批准'],
 });
 
 type View = Schema['SubmissionView'];
@@ -42,12 +45,24 @@ function Actions({ submission }: { submission: View }): ReactNode {
   if (!can('pools'))
     return (
       can('supply') && (
-        <DialogButton danger label={t.withdraw} title={title(t.withdraw)} onSubmit={decide('withdraw')} />
+        <DialogButton
+          danger
+          label={t.withdraw}
+          title={title(t.withdraw)}
+          done={t.withdrawn}
+          onSubmit={decide('withdraw')}
+        />
       )
     );
   return (
     <>
-      <DialogButton danger label={words.reject} title={title(words.reject)} onSubmit={decide('reject')}>
+      <DialogButton
+        danger
+        label={words.reject}
+        title={title(words.reject)}
+        done={t.rejected}
+        onSubmit={decide('reject')}
+      >
         <ReasonField />
       </DialogButton>
       <DialogButton
@@ -55,6 +70,7 @@ function Actions({ submission }: { submission: View }): ReactNode {
         button={{ type: 'primary', disabled: submission.stale }}
         title={title(words.approve)}
         description={t.approveHelp}
+        done={t.approved}
         onSubmit={decide('approve')}
       />
     </>

@@ -27,6 +27,7 @@ const t = texts({
     (cost: string) => `在任一区域的最高费用：${cost}。与其他版本相同的数据只计费一次。`,
   ],
   protect: ['Add second copy', '添加第二个副本'],
+  requested: ['A second copy is requested', '已申请第二份副本'],
 });
 
 const causes = texts({
@@ -86,6 +87,7 @@ export function ProtectDataset({ dataset }: { dataset: Dataset }): ReactNode {
       label={t.protect}
       title={dataset.reference}
       button={IN_ROW}
+      done={t.requested}
       onSubmit={() => http.PUT('/v1/datasets/{dataset}/copies', { ...request, body: { up_to: shown } })}
     >
       <ShownQuote dataset={dataset} onShown={setShown} />

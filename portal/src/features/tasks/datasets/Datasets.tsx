@@ -65,6 +65,8 @@ const t = texts({
   lost: [(regions: string) => `Lost in ${regions}`, (regions: string) => `${regions} 中的副本已丢失`],
   everywhere: ['The version, in all regions', '所有区域中的该版本'],
   only: [(region: string) => `Only the copy in ${region}`, (region: string) => `仅 ${region} 中的副本`],
+  requested: ['The copy is requested', '已申请副本'],
+  removed: ['The removal was accepted', '已受理删除'],
 });
 
 function Places({ dataset }: { dataset: Dataset }): ReactNode {
@@ -141,6 +143,7 @@ function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
           title={dataset}
           description={t.copyEffect}
           button={IN_ROW}
+          done={t.requested}
           onSubmit={({ region }) => http.PUT('/v1/datasets/{dataset}/copies/{region}', copy(region))}
         >
           <Form.Item name="region" label={common.region} rules={[{ required: true }]}>
@@ -157,6 +160,7 @@ function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
           description={t.removeEffect}
           button={IN_ROW}
           initialValues={{ region: '' }}
+          done={t.removed}
           onSubmit={({ region }) =>
             region
               ? http.DELETE('/v1/datasets/{dataset}/copies/{region}', copy(region))

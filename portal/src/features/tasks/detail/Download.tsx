@@ -29,7 +29,7 @@ async function save({ digest, fileName, prepare }: DownloadProps): Promise<void>
 }
 
 export function Download(props: DownloadProps): ReactNode {
-  const download = useAction(save, { quiet: true });
+  const download = useAction(save, null);
   if (props.expired) return <span className="muted">{t.gone}</span>;
   return (
     <Button

@@ -36,6 +36,7 @@ const t = texts({
   memory: ['Memory', '内存'],
   storage: ['Scratch storage', '临时存储'],
   same: [(example: string) => `As before, or such as ${example}`, (example: string) => `保持不变，或填写如 ${example}`],
+  retried: ['The elements run again', '子任务已重新提交'],
 });
 
 const LIMITS = [
@@ -104,6 +105,7 @@ function RunTaskAgain({ task }: { task: Task }): ReactNode {
           label={t.elements}
           title={t.elements}
           description={t.elementsWhat}
+          done={t.retried}
           ask={() => quoteRetry(task, idempotencyKey(), {})}
         />
       )}

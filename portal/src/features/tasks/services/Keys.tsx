@@ -32,6 +32,7 @@ const t = texts({
   ],
   revoke: ['Revoke', '吊销'],
   none: ['No program can call it without a key', '程序需要密钥才能调用该服务'],
+  revoked: ['The key is revoked', '密钥已撤销'],
 });
 
 type Key = Schema['ServiceKeyView'];
@@ -64,6 +65,7 @@ export function Keys({ service }: { service: Service }): ReactNode {
       label={t.revoke}
       title={`${t.revoke} ${name}`}
       button={IN_ROW}
+      done={t.revoked}
       onSubmit={() =>
         http.DELETE('/v1/services/{service}/keys/{service_key}', {
           headers,

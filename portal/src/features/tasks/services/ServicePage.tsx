@@ -16,6 +16,7 @@ import { MISSING, money } from '@/ui/format';
 import { NodeNote } from '@/ui/NodeDetail';
 import { NumberField } from '@/ui/NumberField';
 import type { Entered } from '@/ui/numbers';
+import { reached, type Stateful } from '@/ui/outcomes';
 import { Facts, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
@@ -67,6 +68,7 @@ const t = texts({
   started: ['Started', '启动时间'],
   failedTask: ['Last failed replica', '最近失败的副本'],
   noReplicas: ['It has no replicas', '当前没有副本'],
+  takenDown: ['The service is being taken down', '服务正在下线'],
 });
 
 const replicaStates = enumeration({
@@ -107,11 +109,12 @@ function Actions({ service }: { service: Service }): ReactNode {
         <Button onClick={() => void navigate(formPath('service', project, { service: name }))}>{common.edit}</Button>
       )}
       {can('submit', project) && (
-        <DialogButton<Schema['ScaleService'], unknown>
+        <DialogButton<Schema['ScaleService'], Stateful>
           label={t.scale}
           title={`${t.scale} ${name}`}
           description={t.scaleEffect}
           initialValues={{ min_replicas: spec.min_replicas, max_replicas: spec.max_replicas }}
+          done={reached(name, serviceStates.label)}
           onSubmit={(range) => http.POST('/v1/services/{service}/scale', { ...target(service), body: range })}
         >
           <NumberField name="min_replicas" label={t.min} required max={REPLICAS_MAX} decimals={0} />
@@ -124,6 +127,7 @@ function Actions({ service }: { service: Service }): ReactNode {
           label={t.restart}
           title={`${t.restart} ${name}`}
           description={t.restartEffect}
+          done={reached(name, serviceStates.label)}
           onSubmit={() => http.POST('/v1/services/{service}/restart', { ...target(service), body: {} })}
         />
       )}
@@ -132,6 +136,7 @@ function Actions({ service }: { service: Service }): ReactNode {
           label={t.rollback}
           title={`${t.rollback} ${name}`}
           description={t.rollbackEffect(version)}
+          done={reached(name, serviceStates.label)}
           onSubmit={() => http.POST('/v1/services/{service}/rollback', { ...target(service), body: { version } })}
         />
       )}
@@ -141,6 +146,7 @@ function Actions({ service }: { service: Service }): ReactNode {
           label={t.down}
           title={`${t.down} ${name}`}
           description={t.downEffect}
+          done={t.takenDown}
           onSubmit={() => http.DELETE('/v1/services/{service}', target(service)).then(() => navigate(listOf(service)))}
         />
       )}

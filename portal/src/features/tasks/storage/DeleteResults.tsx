@@ -19,12 +19,20 @@ const t = texts({
   kept: ['Inputs kept', '保留的输入'],
 });
 
-export function DeleteResults({ id, name, small }: { id: string; name: string; small?: boolean }): ReactNode {
+interface DeleteResultsProps {
+  id: string;
+  name: string;
+  project?: string | null;
+  small?: boolean;
+}
+
+export function DeleteResults({ id, name, project, small }: DeleteResultsProps): ReactNode {
   return (
     <DialogButton
       danger
       label={t.label}
       title={t.title(name)}
+      project={project}
       description={t.what}
       button={{ size: small ? 'small' : undefined }}
       onSubmit={(query: { inputs?: boolean }) =>

@@ -61,7 +61,10 @@ export default function Storage(): ReactNode {
               title: common.actions,
               align: 'right',
               cell: (task) =>
-                hasEnded(task) && can('cancel', task.project) && <DeleteResults small id={task.id} name={task.name} />,
+                hasEnded(task) &&
+                can('cancel', task.project) && (
+                  <DeleteResults small id={task.id} name={task.name} project={task.project} />
+                ),
             },
           ]}
         />

@@ -12,6 +12,7 @@ import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { bytes, money } from '@/ui/format';
 import { NumberField } from '@/ui/NumberField';
+import { created, did, type Named } from '@/ui/outcomes';
 import { Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { ErrorAlert, Notice } from '@/ui/states';
@@ -62,6 +63,7 @@ const t = texts({
   ],
   none: ['This project has no volumes', '该项目没有存储卷'],
   use: ['A task uses one with volumes: [NAME:PATH].', '任务通过 volumes: [名称:路径] 使用存储卷。'],
+  protected: ['Automatic snapshots are on', '已启用自动快照'],
 });
 
 const states = enumeration({
@@ -177,11 +179,12 @@ function Actions({ volume }: { volume: Volume }): ReactNode {
   return (
     <>
       {can('submit', project) && state === 'ready' && (
-        <DialogButton<{ gib: number }, unknown>
+        <DialogButton<{ gib: number }, { data?: Volume }>
           label={t.resize}
           title={`${t.resize} ${name}`}
           description={t.resizeEffect}
           button={IN_ROW}
+          done={({ data }) => did.reach(name, bytes(data?.size_bytes))}
           onSubmit={({ gib }) =>
             http.PATCH('/v1/volumes/{volume}', { ...target, body: { size_bytes: Math.round(gib * GIB) } })
           }
@@ -195,6 +198,7 @@ function Actions({ volume }: { volume: Volume }): ReactNode {
           title={`${t.protect} ${name}`}
           description={t.protectEffect}
           button={IN_ROW}
+          done={t.protected}
           onSubmit={() =>
             http.PATCH('/v1/volumes/{volume}/snapshot-settings', { ...target, body: { automatic: true } })
           }
@@ -209,6 +213,7 @@ function Actions({ volume }: { volume: Volume }): ReactNode {
           title={`${common.remove} ${name}`}
           description={t.removeEffect}
           button={IN_ROW}
+          done={did.remove(name)}
           onSubmit={() => http.DELETE('/v1/volumes/{volume}', target)}
         />
       )}
@@ -230,11 +235,12 @@ function VolumeList({ project }: InProject): ReactNode {
       project={project}
       actions={
         can('submit', project) && (
-          <DialogButton<Draft, unknown>
+          <DialogButton<Draft, Named>
             label={t.create}
             title={t.create}
             description={t.createEffect}
             initialValues={{ gib: 10 }}
+            done={created}
             onSubmit={(draft) => http.POST('/v1/volumes', { headers, body: request(draft) })}
           >
             <DraftFields project={project} />

@@ -7,6 +7,9 @@ import { refuseExisting } from '@/api/create';
 import { quoted, QuotedButton, type Quote, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { NumberField } from '@/ui/NumberField';
+import { did } from '@/ui/outcomes';
+import { serviceStates, type Service } from '../services/service';
+import { workspaceStates } from '../workspaces/states';
 import { Warning } from './Cautions';
 import type { Draft } from './draft';
 
@@ -57,13 +60,14 @@ function newWorkspace(draft: Draft, { gib, idle }: Home): Schema['NewWorkspace']
 }
 
 export function LaunchWorkspace({ draft, project, disabled, onStarted }: LaunchProps): ReactNode {
-  const ask = async (home: Home): Promise<Quoted<void>> => {
+  const ask = async (home: Home): Promise<Quoted<Schema['WorkspaceView']>> => {
     const request = { headers: { 'X-Project': project }, body: newWorkspace(draft, home) };
     const quote = await body(http.POST('/v1/workspaces:quote', request));
 
     return quoted(quote, async (query) => {
-      await http.POST('/v1/workspaces', { ...request, params: { query } });
+      const workspace = await body(http.POST('/v1/workspaces', { ...request, params: { query } }));
       onStarted(`/tasks/workspaces?${new URLSearchParams({ project })}`);
+      return workspace;
     });
   };
   return (
@@ -74,6 +78,7 @@ export function LaunchWorkspace({ draft, project, disabled, onStarted }: LaunchP
       confirm={t.create}
       button={{ type: 'primary', size: 'large', disabled }}
       initialValues={HOME}
+      done={({ name, state }) => did.reach(name, workspaceStates.label(state))}
       ask={ask}
     >
       <NumberField name="gib" label={t.size} required min={0.001} suffix="GiB" />
@@ -113,17 +118,18 @@ export function LaunchService({
       (service) => service.name === name,
     );
   };
-  const start = async (query: { quote: string }): Promise<void> => {
+  const start = async (query: { quote: string }): Promise<Service> => {
     // A colleague may have taken the name while the price was shown.
     await checkName();
 
     const path = `/services/${encodeURIComponent(name)}`;
     const route = `/v1${path}?${new URLSearchParams(query)}`;
-    const { warnings = [] } = await sendService<Schema['ServiceView']>('PUT', route, draft, project);
-    for (const text of warnings) notification.warning({ title: <Warning text={text} />, duration: 0 });
+    const service = await sendService<Service>('PUT', route, draft, project);
+    for (const text of service.warnings ?? []) notification.warning({ title: <Warning text={text} />, duration: 0 });
     onStarted(`/tasks${path}?${new URLSearchParams({ project })}`);
+    return service;
   };
-  const ask = async (): Promise<Quoted<void>> => {
+  const ask = async (): Promise<Quoted<Service>> => {
     await checkName();
     return quoted(await sendService<Quote>('POST', '/v1/services:quote', draft, project), start);
   };
@@ -135,6 +141,7 @@ export function LaunchService({
       description={isUpdate ? t.updateEffect : t.startEffect}
       confirm={verb}
       button={{ type: 'primary', size: 'large', disabled }}
+      done={({ name, state }) => did.reach(name, serviceStates.label(state))}
       ask={ask}
     />
   );

@@ -20,6 +20,8 @@ const t = texts({
     '模板保存在当前浏览器中，包含环境变量，不含已上传的文件。同名模板将被替换。',
   ],
   remove: ['Remove a template', '删除模板'],
+  saved: ['The template is saved', '模板已保存'],
+  removed: ['The template is removed', '模板已删除'],
 });
 
 export function TemplateMenu({ draft, onChoose }: { draft: Draft; onChoose: (text: string) => void }): ReactNode {
@@ -52,6 +54,7 @@ export function TemplateMenu({ draft, onChoose }: { draft: Draft; onChoose: (tex
           description={t.saveWhat}
           confirm={common.save}
           initialValues={{ name: draft.string(['name']) }}
+          done={t.saved}
           onSubmit={async ({ name }: { name: string }) => localStorage.setItem(prefix + name.trim(), withoutUploads())}
           onClose={() => setDialog(undefined)}
         >
@@ -66,6 +69,7 @@ export function TemplateMenu({ draft, onChoose }: { draft: Draft; onChoose: (tex
           title={t.remove}
           confirm={common.remove}
           initialValues={{ key: saved[0]?.key }}
+          done={t.removed}
           onSubmit={async ({ key }: { key: string }) => localStorage.removeItem(key)}
           onClose={() => setDialog(undefined)}
         >

@@ -5,6 +5,8 @@ import type { ReactNode } from 'react';
 import { body, http } from '@/api/client';
 import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
+import { reached, type Stateful } from '@/ui/outcomes';
+import { workspaceStates } from './states';
 
 const t = texts({
   start: ['Start', '启动'],
@@ -18,7 +20,7 @@ interface Named {
 }
 
 /** For a workspace that runs, a start only begins its idle time again. */
-export async function quoteStart({ project, name }: Named, without_chips: boolean): Promise<Quoted<unknown>> {
+export async function quoteStart({ project, name }: Named, without_chips: boolean): Promise<Quoted<Stateful>> {
   const path = { workspace: name };
   const request = { headers: { 'X-Project': project }, body: { without_chips } };
   const quote = await body(http.POST('/v1/workspaces/{workspace}/start:quote', { ...request, params: { path } }));
@@ -37,12 +39,13 @@ interface StartProps {
 
 export function StartWorkspace({ workspace, hasChips, label = t.start, button }: StartProps): ReactNode {
   return (
-    <QuotedButton<{ light?: boolean }, unknown>
+    <QuotedButton<{ light?: boolean }, Stateful>
       label={label}
       title={`${t.start} ${workspace.name}`}
       confirm={t.start}
       description={t.effect}
       button={button}
+      done={reached(workspace.name, workspaceStates.label)}
       ask={({ light }) => quoteStart(workspace, light ?? false)}
     >
       {hasChips && (

@@ -11,10 +11,10 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
-import { enumeration } from '@/ui/enumeration';
 import { duration } from '@/ui/format';
 import { NodeNote } from '@/ui/NodeDetail';
 import { NumberField } from '@/ui/NumberField';
+import { did, reached } from '@/ui/outcomes';
 import { Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
@@ -26,6 +26,7 @@ import { CurrentProject, ProjectPanel, type InProject } from '../ProjectList';
 import { formPath } from '../submit/kinds';
 import { taskPath } from '../task';
 import { quoteStart, StartWorkspace } from './Start';
+import { workspaceStates } from './states';
 
 const IDLE_S = 3600;
 
@@ -63,13 +64,7 @@ const t = texts({
     'Create one, and enter it here in a terminal or JupyterLab, or with causeway ssh NAME.',
     '创建后可在此处通过终端或 JupyterLab 进入，也可使用 causeway ssh 名称。',
   ],
-});
-
-const states = enumeration({
-  starting: ['Starting', '启动中', 'accent'],
-  running: ['Running', '运行中', 'accent'],
-  stopping: ['Stopping', '停止中'],
-  stopped: ['Stopped', '已停止'],
+  extended: ['The time limit is extended', '运行时限已延长'],
 });
 
 type Workspace = Schema['WorkspaceView'];
@@ -130,13 +125,19 @@ function Actions({ workspace }: { workspace: Workspace }): ReactNode {
           {...named(t.extend)}
           description={t.extendEffect(duration(time_left_s * 1000))}
           initialValues={{ hours: 24 }}
+          done={t.extended}
           ask={({ hours }) => quoteExtension(Math.round(hours * 3600))}
         >
           <NumberField name="hours" label={t.by} required min={0.01} suffix={t.hours} />
         </QuotedButton>
       )}
       {maySubmit && stops_in_s != null && stops_in_s !== time_left_s && (
-        <QuotedButton {...named(t.keep)} description={t.keepEffect} ask={() => quoteStart(workspace, without_chips)} />
+        <QuotedButton
+          {...named(t.keep)}
+          description={t.keepEffect}
+          done={reached(name, workspaceStates.label)}
+          ask={() => quoteStart(workspace, without_chips)}
+        />
       )}
       {maySubmit && stopped && <StartWorkspace workspace={workspace} hasChips={Boolean(spec.gpus)} button={IN_ROW} />}
       {maySubmit && (
@@ -144,6 +145,7 @@ function Actions({ workspace }: { workspace: Workspace }): ReactNode {
           {...named(common.edit)}
           confirm={common.save}
           initialValues={{ ...spec, idle: (spec.idle_after_s ?? IDLE_S) / 60 }}
+          done={did.save(name)}
           onSubmit={(values) => http.PUT('/v1/workspaces/{workspace}/spec', { ...target, body: changed(spec, values) })}
         >
           <ResourceFields stopped={stopped} />
@@ -154,6 +156,7 @@ function Actions({ workspace }: { workspace: Workspace }): ReactNode {
           danger
           {...named(t.stop)}
           description={t.stopEffect}
+          done={reached(name, workspaceStates.label)}
           onSubmit={() => http.POST('/v1/workspaces/{workspace}/stop', target)}
         />
       )}
@@ -162,6 +165,7 @@ function Actions({ workspace }: { workspace: Workspace }): ReactNode {
           danger
           {...named(common.remove)}
           description={t.removeEffect}
+          done={did.remove(name)}
           onSubmit={() => http.DELETE('/v1/workspaces/{workspace}', target)}
         />
       )}
@@ -173,7 +177,7 @@ function State({ workspace: { state, detail, stops_in_s } }: { workspace: Worksp
   const note = stops_in_s == null ? detail && <NodeNote text={detail} /> : t.stopsIn(duration(stops_in_s * 1000));
   return (
     <>
-      {states.status(state)}
+      {workspaceStates.status(state)}
       {note && <div className="muted">{note}</div>}
     </>
   );
