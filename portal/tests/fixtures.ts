@@ -1,5 +1,6 @@
 // Every test fails on a console error that it did not announce, and can check a page with axe.
-import { readFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { expect, test as base } from '@playwright/test';
 import { call, HOME, node, PASSWORD } from './ring';
 
@@ -84,6 +85,18 @@ export async function fillDialog(page, button, fields = {}) {
 /** Opens a folded part of the form, which must be closed. */
 export async function unfold(page, title) {
   await page.locator('.fold:not([open]) > summary').getByText(title, { exact: true }).click();
+}
+
+/** Writes `files` into `folder`, and chooses that with the button `label`. */
+export async function chooseFolder(page, label, folder, files) {
+  for (const [path, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(folder, path)), { recursive: true });
+    writeFileSync(join(folder, path), text);
+    utimesSync(join(folder, path), 1_700_000_000, 1_700_000_000);
+  }
+  const chooser = page.waitForEvent('filechooser');
+  await page.getByRole('button', { name: label, exact: true }).click();
+  await (await chooser).setFiles(folder);
 }
 
 /** Submits a shell script and returns the task's id. */

@@ -1,8 +1,6 @@
 // A first training job: from the price list to its files, through a failure, and on from its checkpoint.
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, utimesSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
-import { expect, expectAccessible, MARKUP, openAs, submit, test, unfold } from './fixtures';
+import { chooseFolder, expect, expectAccessible, MARKUP, openAs, submit, test, unfold } from './fixtures';
 import { call, PASSWORD } from './ring';
 
 const fact = (within, label) => within.locator(`dt:text-is("${label}") + dd`);
@@ -16,17 +14,6 @@ async function unpacked(page, control) {
   const download = page.waitForEvent('download');
   await control.click();
   return execFileSync('tar', ['-xOf', await (await download).path()], { encoding: 'utf8' });
-}
-
-async function chooseFolder(page, label, folder, files) {
-  for (const [path, text] of Object.entries(files)) {
-    mkdirSync(dirname(join(folder, path)), { recursive: true });
-    writeFileSync(join(folder, path), text);
-    utimesSync(join(folder, path), 1_700_000_000, 1_700_000_000);
-  }
-  const chooser = page.waitForEvent('filechooser');
-  await button(page, label).click();
-  await (await chooser).setFiles(folder);
 }
 
 test('a folder runs on a chip from the price list, stops at a failure, and leaves its model to fetch', async ({

@@ -11,7 +11,8 @@ import { ErrorAlert } from '@/ui/states';
 import { progressText } from '../detail/Transfer';
 import type { Draft, Path } from './draft';
 import { Problems, TextField, useEditor } from './fields';
-import { ENVIRONMENT_FOLDER, type Part, type Uploads } from './useUploads';
+import type { Part } from './useStoredDraft';
+import { ENVIRONMENT_FOLDER, type Uploads } from './useUploads';
 
 const t = texts({
   inputs: ['Input files', '输入文件'],
@@ -37,6 +38,7 @@ const t = texts({
   code: ['Choose the code folder', '选择代码文件夹'],
   data: ['Add a data folder', '添加数据文件夹'],
   folder: ['Folder', '文件夹'],
+  interrupted: ['The upload ended when the page was left.', '离开页面时上传已中断。'],
   workdir: ["Run's directory", '运行目录'],
   ignored: [
     (count: number) => `Left out by ignore rules (${count}):`,
@@ -156,24 +158,24 @@ function Progress({ uploads, part }: { uploads: Uploads; part: Part }): ReactNod
   const ignored = uploads.ignored[part];
   return (
     <>
-      {open.map((upload, index) => (
-        <div key={index} className="field">
+      {open.map(({ transfer, ...upload }) => (
+        <div key={upload.id} className="field">
           <div className="row">
-            <span className="truncate">{upload.file.name}</span>
+            <span className="truncate">{upload.name}</span>
             <span className="spacer" />
-            <small className="muted">{progressText(upload.sent, upload.file.size, upload.bytesPerSecond ?? 0)}</small>
+            <small className="muted">
+              {transfer && progressText(transfer.sent, transfer.size, transfer.bytesPerSecond ?? 0)}
+            </small>
             <Button
               type="text"
               icon={<CloseOutlined aria-hidden />}
-              aria-label={`${common.cancel} ${upload.file.name}`}
+              aria-label={`${common.cancel} ${upload.name}`}
               onClick={() => uploads.dismiss(upload)}
             />
           </div>
-          {upload.error ? (
-            <ErrorAlert error={upload.error} />
-          ) : (
-            <Meter share={upload.sent / upload.file.size} label={upload.file.name} />
-          )}
+          {!transfer && <Alert showIcon type="error" title={t.interrupted} />}
+          <ErrorAlert error={transfer?.error} />
+          {transfer && !transfer.error && <Meter share={transfer.sent / transfer.size} label={upload.name} />}
         </div>
       ))}
       {ignored.length > 0 && (
@@ -264,7 +266,7 @@ export function AllInputs({ uploads }: { uploads: Uploads }): ReactNode {
 export function Checkpoint({ uploads }: { uploads: Uploads }): ReactNode {
   const { draft } = useEditor();
   const folder = `${draft.string(['checkpoint', 'path']).replace(/^\.\/|\/$/g, '')}/`;
-  const isOld = (path: string): boolean => path.startsWith(folder) && !/\/\.[^/]*$/.test(path);
+  const isOld = (path: string): boolean => path.startsWith(folder);
   return (
     <>
       <small className="muted">{t.checkpointsAre}</small>
@@ -272,7 +274,7 @@ export function Checkpoint({ uploads }: { uploads: Uploads }): ReactNode {
         <TextField field="checkpoint.path" label={t.checkpointPath} placeholder={common.none} />
         <TextField numeric field="checkpoint.every" label={t.every} placeholder="30m" />
       </div>
-      {codeIn(draft, uploads)?.paths.some(isOld) && <Alert showIcon type="warning" title={t.oldCheckpoint(folder)} />}
+      {codeIn(draft, uploads)?.folders.some(isOld) && <Alert showIcon type="warning" title={t.oldCheckpoint(folder)} />}
     </>
   );
 }

@@ -14,12 +14,11 @@ import { useNavigate } from 'react-router';
 import { api, body, http } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
-import { withStorage } from '@/store';
 import { Page } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { canResume, type Submitted } from '../commands';
-import { toYaml, useSpec } from '../document';
+import { toYaml } from '../document';
 import { CurrentProject } from '../ProjectList';
 import { documentOfService, resultFolder, serviceOfResult } from '../services/documents';
 import { target } from '../services/service';
@@ -33,9 +32,11 @@ import { asTask, firstText, kindLabel, KINDS, LISTS, nameOfCopy, type Kind } fro
 import { CHIP_KEYS } from './Requirements';
 import { Review } from './Review';
 import './submit.css';
+import { withoutDerivedIndices } from './sweeps';
 import { TaskForm } from './TaskForm';
 import { TemplateMenu } from './TemplateMenu';
 import { TEMPLATES } from './templates';
+import { forgetDraft, useStoredDraft } from './useStoredDraft';
 import { useUploads } from './useUploads';
 import { documentTexts, useValidation, type Problem } from './useValidation';
 import { selectLine, YamlEditor } from './YamlEditor';
@@ -68,18 +69,6 @@ const t = texts({
   noForm: ['The form is available once the text is valid YAML.', '文本成为有效的 YAML 之后才能使用表单。'],
 });
 
-/** Unsubmitted texts by user and source, for a browser that blocks its storage. */
-const drafts = new Map<string, string>();
-
-/** A draft lasts as long as its tab. `undefined` removes it. */
-function keep(key: string, text: string | undefined): void {
-  if (text === undefined) drafts.delete(key);
-  else drafts.set(key, text);
-  withStorage('sessionStorage', (storage) =>
-    text === undefined ? storage.removeItem(key) : storage.setItem(key, text),
-  );
-}
-
 /** An empty `model` stands for no chips. */
 function withChip(draft: Draft, model?: string, regions?: string): Draft {
   if (model === undefined || !draft.editable) return draft;
@@ -109,22 +98,20 @@ function Composer({ kind, project, earlier, edited, source, note, ...props }: Co
   const navigate = useNavigate();
   const { message, notification } = App.useApp();
   const [params, change] = useQueryParams();
-  const key = `causeway.draft ${useAccess().user} ${source ?? kind}`;
-  const [draft, setDraft] = useState(() => {
-    const text = drafts.get(key) ?? withStorage('sessionStorage', (storage) => storage.getItem(key)) ?? initial;
-    return withChip(new Draft(text), params.chip, params.regions);
-  });
+  const key = `causeway.form ${useAccess().user} ${source ?? kind}`;
+  const [stored, changeStored] = useStoredDraft(key, initial, (first) => withChip(first, params.chip, params.regions));
+  const { draft } = stored;
+  const edit = (apply: (before: Draft) => Draft): void =>
+    changeStored((before) => ({ ...before, draft: apply(before.draft) }));
   const [replaced, setReplaced] = useState<Draft>();
   const picker = useRef<HTMLInputElement>(null);
-  // An untouched draft would hide later changes of its source.
-  useEffect(() => keep(key, draft.text === initial ? undefined : draft.text), [key, draft, initial]);
   // A reload must not enter the choice again.
   useEffect(() => {
     if (params.chip !== undefined) change({ chip: null, regions: null });
   });
 
   const validation = useValidation(useMemo(() => asTask(draft, kind), [draft, kind]));
-  const uploads = useUploads(project, draft, setDraft);
+  const uploads = useUploads(project, stored, changeStored);
   const asYaml = params.mode === 'yaml' || !draft.editable;
   // Otherwise the form would appear as soon as the text is repaired.
   useEffect(() => {
@@ -133,7 +120,7 @@ function Composer({ kind, project, earlier, edited, source, note, ...props }: Co
 
   const replace = (text: string): void => {
     if (draft.text !== initial && !TEMPLATES.some((template) => template.text === draft.text)) setReplaced(draft);
-    setDraft(new Draft(text));
+    edit(() => new Draft(text));
   };
   const open = (file: File): void => {
     // In UTF-16, a document takes up to twice its size.
@@ -156,7 +143,7 @@ function Composer({ kind, project, earlier, edited, source, note, ...props }: Co
     uploads.moveTo(name);
   };
   const leave = (path: string): void => {
-    keep(key, undefined);
+    forgetDraft(key);
     void navigate(path);
   };
   const show = (task: Submitted): void => {
@@ -165,7 +152,7 @@ function Composer({ kind, project, earlier, edited, source, note, ...props }: Co
     leave(taskPath(task.id));
   };
   const undo = (before: Draft): void => {
-    setDraft(before);
+    edit(() => before);
     setReplaced(undefined);
   };
 
@@ -223,7 +210,7 @@ function Composer({ kind, project, earlier, edited, source, note, ...props }: Co
         />
       )}
       <div className="with-aside composer">
-        <EditorContext value={{ draft, problems: validation.problems, edit: setDraft }}>
+        <EditorContext value={{ draft, problems: validation.problems, edit }}>
           <div className="stack">
             {asYaml && <YamlEditor />}
             {asYaml && <AllInputs uploads={uploads} />}
@@ -239,7 +226,9 @@ function Composer({ kind, project, earlier, edited, source, note, ...props }: Co
           earlier={earlier}
           edited={edited}
           validation={validation}
-          uploading={uploads.open.some(({ error }) => !error)}
+          uploads={uploads}
+          resumes={stored.resumes}
+          onResumes={(resumes) => changeStored((before) => ({ ...before, resumes }))}
           onLocate={locate}
           onSubmitted={show}
         />
@@ -251,9 +240,18 @@ function Composer({ kind, project, earlier, edited, source, note, ...props }: Co
 /** With `output`, it makes a service of that result. */
 function Copy({ from, output, project }: { from: string; output?: string; project: string }): ReactNode {
   const task = api.useQuery('get', '/v1/tasks/{id}', { params: { path: { id: from } } });
+  const copy = useQuery({
+    queryKey: ['task-copy', from],
+    queryFn: async () => {
+      const { document: spec } = await body(http.GET('/v1/tasks/{id}/document', { params: { path: { id: from } } }));
+      return { spec, text: await withoutDerivedIndices(toYaml({ ...spec, name: nameOfCopy(spec.name) })) };
+    },
+    staleTime: 'static',
+    gcTime: 0,
+  });
   return (
-    <Loaded query={useSpec(from)}>
-      {(spec) => (
+    <Loaded query={copy}>
+      {({ spec, text }) => (
         <Loaded query={task}>
           {(earlier) =>
             output ? (
@@ -267,7 +265,7 @@ function Copy({ from, output, project }: { from: string; output?: string; projec
             ) : (
               <Composer
                 kind="task"
-                initial={toYaml({ ...spec, name: nameOfCopy(earlier.name) })}
+                initial={text}
                 source={from}
                 project={project}
                 earlier={canResume(earlier, spec) ? earlier : undefined}

@@ -13,6 +13,7 @@ import { problemOf, type Entered } from '@/ui/numbers';
 import { useMembers, useRegions } from '../choices';
 import { Field, ListField, SelectField, TextField, useEditor, useTyped } from './fields';
 import type { Kind } from './kinds';
+import { withoutIndices } from './sweeps';
 
 const t = texts({
   perServer: ['For each server.', '每台服务器的申请量。'],
@@ -58,6 +59,7 @@ const t = texts({
     'Such as 0-3. Each run gets its index in $CAUSEWAY_ARRAY_INDEX.',
     '例如 0-3。每次运行可从 $CAUSEWAY_ARRAY_INDEX 读取序号。',
   ],
+  concurrency: ['Runs at a time', '同时运行数'],
   deadline: ['Deadline after submission', '提交后的完成期限'],
   priority: ['Priority, 0 to 100', '优先级（0 至 100）'],
   attempts: ['Attempts', '最多尝试次数'],
@@ -266,11 +268,7 @@ function Sweep(): ReactNode {
   const [text, setText] = useTyped(stored, (typed) => linesOf(typed).join('\n'));
   const type = (typed: string): void => {
     setText(typed);
-    edit((before) => {
-      const changed = before.with(['sweep'], typed.trim() ? linesOf(typed) : undefined);
-      // A stored sweep has the indexes of its earlier values. The node derives new ones if there is no `array`.
-      return before.string(['array', 'concurrency']) ? changed : changed.with(['array'], undefined);
-    });
+    edit((before) => withoutIndices(before.with(['sweep'], typed.trim() ? linesOf(typed) : undefined)));
   };
   return (
     <Field field="sweep" label={t.sweep} hint={t.sweepHint}>
@@ -290,12 +288,16 @@ function Sweep(): ReactNode {
 }
 
 export function TaskLimits(): ReactNode {
-  const indexes = useEditor().draft.keys(['array']).length > 0 ? 'array.indices' : 'array';
+  const { draft } = useEditor();
+  // As in `array: 0-9%2`.
+  const isShort = draft.string(['array']) !== '';
+  const indexes = draft.keys(['array']).length > 0 ? 'array.indices' : 'array';
   return (
     <>
       <Sweep />
       <div className="task-fields">
         <TextField field={indexes} label={t.array} placeholder={t.none} hint={t.arrayHint} />
+        {!isShort && <TextField numeric field="array.concurrency" label={t.concurrency} placeholder={t.automatic} />}
         <TextField field="start" label={t.start} placeholder="now" hint={t.startHint} />
         <TextField numeric field="deadline" label={t.deadline} placeholder={t.none} />
         <TextField numeric field="retry.max_attempts" label={t.attempts} placeholder="3" />

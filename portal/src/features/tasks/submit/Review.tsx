@@ -18,6 +18,7 @@ import type { Draft } from './draft';
 import type { Kind } from './kinds';
 import { LaunchService, LaunchWorkspace, type LaunchProps } from './Launch';
 import { PlanDialog } from './PlanDialog';
+import type { Uploads } from './useUploads';
 import type { Problem, Validation } from './useValidation';
 
 const t = texts({
@@ -40,7 +41,9 @@ interface ReviewProps {
   /** The name of the service that is being edited. */
   edited?: string;
   validation: Validation;
-  uploading: boolean;
+  uploads: Uploads;
+  resumes?: boolean;
+  onResumes: (resumes: boolean) => void;
   onLocate: (problem: Problem) => void;
   onSubmitted: (task: Submitted) => void;
   onStarted: LaunchProps['onStarted'];
@@ -54,7 +57,9 @@ export function Review({
   earlier,
   edited,
   validation,
-  uploading,
+  uploads,
+  resumes = earlier && defaultStart(earlier) !== 'fresh',
+  onResumes,
   onLocate,
   onSubmitted,
   onStarted,
@@ -63,12 +68,11 @@ export function Review({
   const [params] = useQueryParams();
   const projects = useProjects('submit').data ?? [];
   const { problems, document, warnings } = validation;
-  const [resumes, setResumes] = useState(earlier && defaultStart(earlier) !== 'fresh');
   // A checkpoint stays in its project.
   const resume = resumes && earlier?.project === project ? earlier.id : undefined;
   const [submission, setSubmission] = useState<Submission>();
   const ask = (): void => setSubmission(document ? { document, project, from: { resume } } : undefined);
-  const disabled = !document || uploading;
+  const disabled = !document || uploads.problems.length > 0;
   const launch = { draft, project, disabled, onStarted };
   return (
     <Panel title={t.title}>
@@ -78,7 +82,7 @@ export function Review({
           <Select
             id={id}
             showSearch
-            disabled={uploading || Boolean(edited)}
+            disabled={uploads.open.length > 0 || Boolean(edited)}
             value={project}
             options={projects.map((value) => ({ value }))}
             onChange={onProject}
@@ -88,7 +92,7 @@ export function Review({
           <Checkbox
             checked={Boolean(resume)}
             disabled={earlier.project !== project}
-            onChange={(event) => setResumes(event.target.checked)}
+            onChange={(event) => onResumes(event.target.checked)}
           >
             {t.resume}
           </Checkbox>
@@ -107,8 +111,11 @@ export function Review({
               <NodeDetail>{problem.original}</NodeDetail>
             </div>
           ))}
+          {uploads.problems.map((problem, index) => (
+            <div key={index}>{problem}</div>
+          ))}
           {problems.length === 0 && validation.pending && <span className="muted">{t.checking}</span>}
-          {document && (
+          {!disabled && (
             <span>
               <CheckCircleFilled className="valid-mark" aria-hidden /> {t.valid}
             </span>

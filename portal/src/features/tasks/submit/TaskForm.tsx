@@ -64,7 +64,12 @@ export function TaskForm({ kind, project, uploads, isNamed }: TaskFormProps): Re
         </div>
       </Panel>
       <Panel title={t.more} description={t.inYaml} flush>
-        <Fold title={t.data} about={t.dataAbout} fields={['volumes']} hasValue={otherInputs(draft).length > 0}>
+        <Fold
+          title={t.data}
+          about={t.dataAbout}
+          fields={['volumes']}
+          hasValue={otherInputs(draft).length > 0 || uploads.open.some(({ part }) => part === 'data')}
+        >
           <Inputs uploads={uploads} />
           <Data project={project} />
         </Fold>

@@ -1,24 +1,37 @@
 /** Uploads input files and folders, and enters them in the document. */
 
 import { useEffect, useRef, useState } from 'react';
+import { idempotencyKey } from '@/api/client';
 import { uploadArtifact, type Stored } from '@/api/upload';
+import { texts } from '@/i18n';
 import { findDependencies, layoutFile, type Dependencies } from './dependencies';
 import type { Draft } from './draft';
 import { byPath, packFolder } from './folder';
+import type { ChangeStored, OpenUpload, Part, StoredDraft, UploadedCode } from './useStoredDraft';
+
+const t = texts({
+  sending: [(name: string) => `${name} is being uploaded.`, (name: string) => `正在上传 ${name}。`],
+  failed: [
+    (name: string) => `${name} was not uploaded. Choose it again, or cancel its upload.`,
+    (name: string) => `${name} 未能上传。请重新选择，或取消该上传。`,
+  ],
+  elsewhere: [
+    (name: string, project: string) => `${name} was uploaded to another project. Choose it again for ${project}.`,
+    (name: string, project: string) => `${name} 上传到了其他项目。请为 ${project} 重新选择。`,
+  ],
+});
 
 const REMOTE = /^(task:|data:|\w+:\/\/)/;
 
-/** The part of the form that shows an upload. */
-export type Part = 'code' | 'data';
-
-export interface Upload {
-  part: Part;
-  file: File;
+interface Transfer {
+  size: number;
   sent: number;
   bytesPerSecond?: number;
   error?: unknown;
-  stop: AbortController;
 }
+
+/** It has no `transfer` if the page was left while it was open. */
+export type Upload = OpenUpload & { transfer?: Transfer };
 
 /** Completes the input that names this file, or else adds one. */
 function enter(draft: Draft, name: string, { digest, size_bytes }: Stored): Draft {
@@ -76,15 +89,14 @@ function enterEnvironment(draft: Draft, name: string, isMain: boolean, { digest,
   return isMain ? entered.with(['environment', 'file'], path) : entered;
 }
 
-interface UploadedCode {
-  name: string;
-  digest: string;
-  paths: string[];
-  /** The environment's file, if it was found in this folder. */
-  environment?: string;
+/** Hidden files do not count. */
+function foldersOf(paths: string[]): string[] {
+  const visible = paths.filter((path) => !/(^|\/)\.[^/]*$/.test(path));
+  return [...new Set(visible.map((path) => path.slice(0, path.lastIndexOf('/') + 1)))];
 }
 
 interface Steps {
+  choice: string;
   /** Makes the content. The chosen file then only names the upload. */
   pack?: () => Promise<Blob>;
   enter?: (draft: Draft, stored: Stored) => Draft;
@@ -93,8 +105,9 @@ interface Steps {
 }
 
 export interface Uploads {
-  /** Those in flight, and those that failed. */
   open: Upload[];
+  /** Why the draft cannot be submitted, as far as its uploads are the cause. */
+  problems: string[];
   add: (files: File[]) => void;
   /** The folder becomes the run's directory, and its list of packages becomes the environment. */
   addCode: (files: File[]) => void;
@@ -110,54 +123,68 @@ export interface Uploads {
   moveTo: (project: string) => void;
 }
 
-export function useUploads(project: string, draft: Draft, setDraft: (draft: Draft) => void): Uploads {
-  const [open, setOpen] = useState<Upload[]>([]);
+export function useUploads(project: string, kept: StoredDraft, change: ChangeStored): Uploads {
+  const [transfers, setTransfers] = useState<Partial<Record<string, Transfer>>>({});
   const [ignored, setIgnored] = useState<Uploads['ignored']>({ code: [], data: [] });
-  const [code, setCode] = useState<UploadedCode>();
+  const { draft, code, finished } = kept;
   const stored = useRef(new Map<string, File>());
-  const running = useRef(new Set<AbortController>());
+  const running = useRef(new Map<string, AbortController>());
   useEffect(() => {
     const all = running.current;
     return () => all.forEach((stop) => stop.abort());
   }, []);
 
-  // Stored files wait here while the text is not valid YAML.
-  const [arrived, setArrived] = useState<((draft: Draft) => Draft)[]>([]);
+  // Stored files wait here, and stay open, while the text is not valid YAML.
+  const [arrived, setArrived] = useState<{ id: string; edit: (draft: Draft) => Draft }[]>([]);
   if (arrived.length > 0 && draft.editable) {
-    setDraft(arrived.reduce((before, edit) => edit(before), draft));
+    change((before) => {
+      const wanted = arrived.filter(({ id }) => before.open.some((upload) => upload.id === id));
+      const open = before.open.filter(({ id }) => !wanted.some((upload) => upload.id === id));
+      return { ...before, open, draft: wanted.reduce((edited, { edit }) => edit(edited), before.draft) };
+    });
     setArrived([]);
   }
 
-  const dismiss = ({ stop }: Pick<Upload, 'stop'>): void => {
-    stop.abort();
-    running.current.delete(stop);
-    setOpen((all) => all.filter((upload) => upload.stop !== stop));
+  const dismiss = ({ id }: OpenUpload): void => {
+    running.current.get(id)?.abort();
+    change((before) => ({ ...before, open: before.open.filter((upload) => upload.id !== id) }));
   };
+  const replace = (choice: string): void => kept.open.filter((upload) => upload.choice === choice).forEach(dismiss);
+
   const start = async (chosen: File, part: Part, steps: Steps, to = project): Promise<void> => {
+    const id = idempotencyKey();
     const stop = new AbortController();
-    const update = (change: Partial<Upload>): void =>
-      setOpen((all) => all.map((upload) => (upload.stop === stop ? { ...upload, ...change } : upload)));
-    running.current.add(stop);
-    setOpen((all) => [...all, { part, file: chosen, sent: 0, stop }]);
+    const update = (progress: Partial<Transfer>): void =>
+      setTransfers((all) => ({ ...all, [id]: { size: chosen.size, sent: 0, ...all[id], ...progress } }));
+
+    running.current.set(id, stop);
+    update({});
+    change((before) => ({ ...before, open: [...before.open, { id, part, name: chosen.name, choice: steps.choice }] }));
+
     try {
       const file = steps.pack ? new File([await steps.pack()], chosen.name) : chosen;
       stop.signal.throwIfAborted();
-      update({ file });
+      update({ size: file.size });
       const began = performance.now();
       const result = await uploadArtifact(file, to, stop.signal, (sent) =>
         update({ sent, bytesPerSecond: Math.round((sent * 1000) / Math.max(performance.now() - began, 1)) }),
       );
       stored.current.set(result.digest, file);
-      setArrived((all) => [...all, (before) => steps.enter?.(before, result) ?? before]);
+      change((before) => {
+        const projects = [...(before.finished[result.digest]?.projects ?? []), to];
+        return { ...before, finished: { ...before.finished, [result.digest]: { name: chosen.name, projects } } };
+      });
+      setArrived((all) => [...all, { id, edit: (before) => steps.enter?.(before, result) ?? before }]);
       steps.onStored?.(result);
-      dismiss({ stop });
     } catch (error) {
       update({ error });
+    } finally {
+      running.current.delete(id);
     }
   };
 
-  const addToEnvironment = (path: string, file: File, isMain: boolean): void =>
-    void start(file, 'code', { enter: (before, result) => enterEnvironment(before, path, isMain, result) });
+  const addToEnvironment = (choice: string, path: string, file: File, isMain: boolean): void =>
+    void start(file, 'code', { choice, enter: (before, result) => enterEnvironment(before, path, isMain, result) });
 
   const addCode = (files: File[]): void => {
     const [name] = files[0]?.webkitRelativePath.split('/') ?? [];
@@ -165,8 +192,9 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
 
     const all = byPath(files);
     const named = environmentFile(draft);
-    // A file that the user has chosen from elsewhere stays. One that came with the previous folder goes with it.
-    const isKept = named !== '' && named !== code?.environment && !all.has(named);
+    // A file that the user has chosen or named stays. One that came with the previous folder goes with it.
+    const isUploaded = draft.string(['environment', 'file']).startsWith(ENVIRONMENT_FOLDER);
+    const isKept = named !== '' && !all.has(named) && (!isUploaded || named === kept.chosenEnvironment);
     let found: Dependencies | undefined;
     let paths: string[] = [];
 
@@ -178,16 +206,24 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
       return packed.archive;
     };
     const onStored = ({ digest }: Stored): void => {
-      setCode({ name, digest, paths, environment: found?.main });
+      const uploaded = { name, digest, folders: foldersOf(paths), environment: found?.main };
+      change((before) => ({ ...before, code: uploaded, chosenEnvironment: isKept ? named : undefined }));
       if (!found) return;
 
-      for (const [path, file] of found.files) addToEnvironment(path, file, path === found.main);
+      for (const [path, file] of found.files) addToEnvironment('code', path, file, path === found.main);
       const layout = layoutFile(found, digest);
-      if (found.hasProject) addToEnvironment(layout.name, layout, false);
+      if (found.hasProject) addToEnvironment('code', layout.name, layout, false);
     };
+
+    replace('code');
     void start(new File([], name), 'code', {
+      choice: 'code',
       pack,
-      enter: (before, result) => enterFolder(isKept ? before : withoutEnvironmentFiles(before), '.', result),
+      enter: (before, result) => {
+        // The file of a copied task stays unless the folder has one of its own.
+        const isReplaced = !isKept && (found !== undefined || named === code?.environment);
+        return enterFolder(isReplaced ? withoutEnvironmentFiles(before) : before, '.', result);
+      },
       onStored,
     });
   };
@@ -201,13 +237,46 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
       setIgnored((before) => ({ ...before, data: packed.ignored }));
       return packed.archive;
     };
-    void start(new File([], name), 'data', { pack, enter: (before, result) => enterFolder(before, name, result) });
+
+    const choice = `data ${name}`;
+    replace(choice);
+    void start(new File([], name), 'data', {
+      choice,
+      pack,
+      enter: (before, result) => enterFolder(before, name, result),
+    });
   };
 
-  const addFile = (file: File): void =>
-    void start(file, 'data', { enter: (before, result) => enter(before, file.name, result) });
+  const addFile = (file: File): void => {
+    const choice = `data ${file.name}`;
+    replace(choice);
+    void start(file, 'data', { choice, enter: (before, result) => enter(before, file.name, result) });
+  };
+
+  const addEnvironment = (files: File[]): void => {
+    replace('environment');
+    change((before) => ({ ...before, chosenEnvironment: mainFile(files)?.name }));
+    for (const file of files) addToEnvironment('environment', file.name, file, file === mainFile(files));
+  };
+
+  const missingIn = (target: string): [digest: string, upload: { name: string }][] =>
+    Object.entries(finished).filter(
+      ([digest, { projects }]) => draft.text.includes(digest) && !projects.includes(target),
+    );
+  const moveTo = (to: string): void => {
+    replace('project');
+    for (const [digest] of missingIn(to)) {
+      const file = stored.current.get(digest);
+      if (file) void start(file, 'code', { choice: 'project' }, to);
+    }
+  };
+
+  const open = kept.open.map((upload) => ({ ...upload, transfer: transfers[upload.id] }));
+  const unfinished = open.map(({ name, transfer }) => (transfer && !transfer.error ? t.sending(name) : t.failed(name)));
+  const elsewhere = missingIn(project).map(([, { name }]) => t.elsewhere(name, project));
 
   return {
+    problems: open.length > 0 ? unfinished : elsewhere,
     open,
     code,
     ignored,
@@ -215,8 +284,7 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
     addData,
     dismiss,
     add: (files) => files.forEach(addFile),
-    addEnvironment: (files) => files.forEach((file) => addToEnvironment(file.name, file, file === mainFile(files))),
-    moveTo: (to) =>
-      stored.current.forEach((file, digest) => draft.text.includes(digest) && void start(file, 'code', {}, to)),
+    addEnvironment,
+    moveTo,
   };
 }

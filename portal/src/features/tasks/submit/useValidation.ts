@@ -4,6 +4,7 @@ import { body, http, type Schema } from '@/api/client';
 import { language, texts } from '@/i18n';
 import { chineseFieldProblem } from '@/i18n/notes';
 import { DOCUMENT_BYTES_MAX, pathOf, type Draft } from './draft';
+import { withDerivedIndices } from './sweeps';
 
 export const documentTexts = texts({
   tooLarge: [
@@ -60,7 +61,7 @@ export function useValidation(draft: Draft): Validation {
   const fits = text.length <= DOCUMENT_BYTES_MAX;
   const { data, error, isPlaceholderData } = useQuery({
     queryKey: ['task-validation', { text }],
-    queryFn: () => body(http.POST('/v1/tasks:validate', { body: { text } })),
+    queryFn: async () => body(http.POST('/v1/tasks:validate', { body: { text: await withDerivedIndices(text) } })),
     placeholderData: keepPreviousData,
     enabled: fits,
     gcTime: 0,
