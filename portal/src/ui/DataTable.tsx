@@ -2,6 +2,8 @@ import { LeftOutlined, RightOutlined } from '@ant-design/icons';
 import { Button, Select, Table, type TableColumnType, type TableProps } from 'antd';
 import type { ReactNode } from 'react';
 import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { ColumnChooser, useHiddenColumns } from './ColumnChooser';
 import { Loaded, type Query } from './states';
 import { PAGE_SIZES, useQueryParams, type Paging } from './url';
 
@@ -38,33 +40,56 @@ function directionOf(key: string, order?: string): 'ascend' | 'descend' | null {
   return order === `-${key}` ? 'descend' : null;
 }
 
-/** A table of rows that are already loaded. On a narrow screen it scrolls sideways, also by keyboard. */
+/** A table with more columns lets the user hide some. */
+const FEW_COLUMNS = 6;
+
+/**
+ * A table of rows that are already loaded. If it is too wide it scrolls sideways, also by keyboard. Its first column stays
+ * in view, and so does its last if that has the actions or an amount.
+ */
 export function Rows<Row extends object>(props: RowsProps<Row> & { rows: readonly Row[] }): ReactNode {
   const { label, columns, rows, empty, ...table } = props;
   const [{ order }, change] = useQueryParams();
+  const [hidden, hide] = useHiddenColumns(label);
   if (rows.length === 0) return empty;
-  const shown = columns.filter((column) => column !== false);
+
+  const all = columns.filter((column) => column !== false);
+  const isPinned = (column: Column<Row>): boolean =>
+    column === all[0] || (column === all.at(-1) && column.align === 'right');
+  const optional =
+    all.length > FEW_COLUMNS ? all.filter((column) => column !== all[0] && column.title !== common.actions) : [];
+  const shown = all.filter((column) => !(optional.includes(column) && hidden.includes(column.title)));
+
+  const columnOf = (given: Column<Row>): TableColumnType<Row> => {
+    const { cell, wrap, secondary, orderBy, ...column } = given;
+    return {
+      ...column,
+      ...(orderBy && { sorter: true, sortOrder: directionOf(orderBy, order) }),
+      key: orderBy ?? all.indexOf(given),
+      className: [wrap && 'wrap', secondary && 'wide-only', isPinned(given) && 'pinned'].filter(Boolean).join(' '),
+      render: (_value: unknown, row: Row) => cell(row),
+    };
+  };
   return (
-    <div className="table" role="group" aria-label={label} tabIndex={0}>
-      <Table<Row>
-        {...table}
-        size="middle"
-        dataSource={rows}
-        pagination={rows.length > 200 && { defaultPageSize: 100, showSizeChanger: false }}
-        showSorterTooltip={false}
-        onChange={(_page, _filters, sorted, { action }) => {
-          if (action !== 'sort' || Array.isArray(sorted) || typeof sorted.columnKey !== 'string') return;
-          change({ order: sorted.order ? `${sorted.order === 'descend' ? '-' : ''}${sorted.columnKey}` : null });
-        }}
-        columns={shown.map(({ cell, wrap, secondary, orderBy, ...column }, index) => ({
-          ...column,
-          ...(orderBy && { sorter: true, sortOrder: directionOf(orderBy, order) }),
-          key: orderBy ?? index,
-          className: `${wrap ? 'wrap' : ''} ${secondary ? 'wide-only' : ''}`,
-          render: (_value: unknown, row: Row) => cell(row),
-        }))}
-      />
-    </div>
+    <>
+      <div className="table" role="group" aria-label={label} tabIndex={0}>
+        <Table<Row>
+          {...table}
+          size="middle"
+          dataSource={rows}
+          pagination={rows.length > 200 && { defaultPageSize: 100, showSizeChanger: false }}
+          showSorterTooltip={false}
+          onChange={(_page, _filters, sorted, { action }) => {
+            if (action !== 'sort' || Array.isArray(sorted) || typeof sorted.columnKey !== 'string') return;
+            change({ order: sorted.order ? `${sorted.order === 'descend' ? '-' : ''}${sorted.columnKey}` : null });
+          }}
+          columns={shown.map(columnOf)}
+        />
+      </div>
+      {optional.length > 0 && (
+        <ColumnChooser titles={optional.map(({ title }) => title)} hidden={hidden} onChange={hide} />
+      )}
+    </>
   );
 }
 

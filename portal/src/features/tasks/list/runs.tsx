@@ -24,9 +24,6 @@ const t = texts({
   truncated: ['Only the newest 10,000 are sorted.', '仅对最新的 10,000 个排序。'],
 });
 
-/** Of parameters, and of metrics. */
-const COLUMNS_MAX = 8;
-
 /** Query options. Times and costs grow without an event. */
 export const whileRunning = {
   refetchInterval: ({ state }: { state: { data?: Schema['TaskTable'] } }): number | false =>
@@ -93,18 +90,16 @@ export function parameterColumn(name: string): Column<Run> {
 /** The parameters in which these runs differ. */
 export function parameterColumns(runs: Run[]): Column<Run>[] {
   const differs = (name: string): boolean => new Set(runs.map((run) => parameterOf(run, name))).size > 1;
-  return namesIn(runs, 'parameters').filter(differs).slice(0, COLUMNS_MAX).map(parameterColumn);
+  return namesIn(runs, 'parameters').filter(differs).map(parameterColumn);
 }
 
 export function metricColumns(runs: Run[]): Column<Run>[] {
-  return namesIn(runs, 'metrics')
-    .slice(0, COLUMNS_MAX)
-    .map((name) => ({
-      title: name,
-      orderBy: `metrics.${name}`,
-      align: 'right',
-      cell: ({ metrics }) => (typeof metrics[name] === 'number' ? metricText(metrics[name]) : MISSING),
-    }));
+  return namesIn(runs, 'metrics').map((name) => ({
+    title: name,
+    orderBy: `metrics.${name}`,
+    align: 'right',
+    cell: ({ metrics }) => (typeof metrics[name] === 'number' ? metricText(metrics[name]) : MISSING),
+  }));
 }
 
 /** The metrics of these runs, the parameters in which they differ, and their commits. */

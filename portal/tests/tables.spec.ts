@@ -1,0 +1,56 @@
+// A wide table keeps its names, amounts and actions in view, and has a column for every metric.
+import { expect, expectAccessible, openAs, submit, test } from './fixtures';
+import { call, cli } from './ring';
+
+test.use({ viewport: { width: 1280, height: 800 } });
+
+test('each of ten metrics has a column, and the user can hide some', async ({ page }) => {
+  const names = ['acc', 'auc', 'bleu', 'epoch', 'f1', 'grad', 'iou', 'kl', 'loss', 'val_loss'];
+  const metrics = JSON.stringify(Object.fromEntries(names.map((name) => [name, 0.123456])));
+  const more = { sweep: ['lr=1,2'], outputs: [{ path: 'metrics.json' }] };
+  const id = await submit('measured', `echo '${metrics}' > metrics.json # {lr}`, more, 'browser');
+  cli(['task', 'status', id, '--wait']);
+
+  await openAs(page, 'submitter', `/tasks/${id}`);
+  const header = (name) => page.getByRole('columnheader', { name, exact: true });
+  await header('val_loss').click();
+  await expect(page).toHaveURL(/order=metrics\.val_loss/);
+  await page.getByRole('group', { name: 'Elements' }).evaluate((table) => table.scrollTo(table.scrollWidth, 0));
+  await expect(page.getByRole('link', { name: '#0' })).toBeInViewport({ ratio: 1 });
+
+  await page.getByRole('button', { name: 'Columns' }).click();
+  for (const name of ['acc', 'auc']) await page.getByRole('menuitemcheckbox', { name, exact: true }).click();
+  await expectAccessible(page);
+  await page.reload();
+  await expect(page.getByRole('button', { name: 'Columns (2 hidden)' })).toBeVisible();
+  await expect(header('bleu')).toHaveCount(1);
+  await expect(header('acc')).toHaveCount(0);
+});
+
+test("an invoice's large amounts are in view", async ({ page }) => {
+  const [{ id }] = (await call('GET', '/v1/invoices')).items;
+  const json = await call('GET', `/v1/invoices/${encodeURIComponent(id)}`);
+  const large = { amount_micro: 987_654_320_000, credit_micro: 123_456_780_000, quantity_micro: 123_456_789_012 };
+  json.detail.items = [{ ...json.detail.items[0], ...large }];
+  await page.route('**/v1/invoices/*', (route) => route.fulfill({ json }));
+
+  await openAs(page, 'finance', `/billing/invoices/${encodeURIComponent(id)}`);
+  await expect(page.getByRole('cell', { name: '987,654.32' })).toBeInViewport({ ratio: 0.99 });
+});
+
+for (const [locale, stop] of Object.entries({ 'en-US': 'Stop', 'zh-CN': '停止' })) {
+  test.describe(() => {
+    test.use({ locale });
+
+    test(`a running workspace's buttons are in view in ${locale}`, async ({ page }) => {
+      const workspace = { id: 'w', name: 'a-workspace-with-a-long-name', project: 'browser', state: 'running' };
+      const run = { task: '0'.repeat(26), region: 'guangzhou', time_left_s: 86_000, stops_in_s: 3000 };
+      const spec = { gpus: 'H800:8', cpu: '128', memory: '1024 GiB', idle_after_s: 3600 };
+      const items = [{ ...workspace, ...run, spec, created_by: 'test-submitter', size_bytes: 2 ** 34 }];
+      await page.route('**/v1/workspaces?*', (route) => route.fulfill({ json: { items } }));
+
+      await openAs(page, 'submitter', '/tasks/workspaces');
+      await expect(page.getByRole('button', { name: stop, exact: true })).toBeInViewport({ ratio: 1 });
+    });
+  });
+}
