@@ -51,8 +51,9 @@ test('a volume is priced, created, grown and removed', async ({ page }) => {
   // The size comes first: a name starts the quote, and this disk may have no room for the default 10 GiB.
   await dialog.getByLabel('Size').fill('0.25');
   await dialog.getByLabel('Name').fill('pip-cache');
-  await expect(dialog).toContainText('Per day:');
-  await expect(dialog).toContainText('Automatic snapshots, at most per day:');
+  const { costs } = await call('POST', '/v1/volumes:estimate', { name: 'pip-cache', size_bytes: 2 ** 28 });
+  const perDay = (Math.ceil(costs[0].day_micro / 10_000) / 100).toFixed(2);
+  await expect(dialog).toContainText(`Costs at most ${perDay} CNY a day.`);
   await dialog.getByRole('button', { name: 'Create volume' }).click();
   await expect(row).toContainText('256 MiB');
   await expect(row).toContainText('Empty');

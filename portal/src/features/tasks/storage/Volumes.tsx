@@ -1,10 +1,12 @@
 /** A project's lasting volumes. */
 
-import { keepPreviousData, useQuery } from '@tanstack/react-query';
+import { useQuery } from '@tanstack/react-query';
 import { Form, Input, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
+import { Price } from '@/features/billing/Estimate';
+import { QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
@@ -50,7 +52,7 @@ const t = texts({
   place: ['Place', '位置'],
   size: ['Size', '容量'],
   used: ['Used', '已使用'],
-  price: ['Per day', '每日费用'],
+  price: ['Per hour', '每小时费用'],
   free: ['Free of charge', '免费'],
   resize: ['Resize', '扩容'],
   resizeEffect: [
@@ -93,8 +95,8 @@ function request({ name, gib, region }: Draft): Schema['NewVolume'] {
   return { name, size_bytes: Math.round(gib * GIB), region };
 }
 
-function perDay({ price_hour_micro, currency }: Volume): string {
-  return price_hour_micro ? money(price_hour_micro * 24, currency) : t.free;
+function perHour({ price_hour_micro, currency }: Volume): string {
+  return price_hour_micro ? money(price_hour_micro, currency) : t.free;
 }
 
 function snapshotsPerDay(costs: Schema['CostEstimate'][]): string {
@@ -136,38 +138,31 @@ function Size({ min }: { min: number }): ReactNode {
   return <NumberField name="gib" label={t.size} required min={min} suffix="GiB" />;
 }
 
-/** The fields of a new volume, and its price once they are valid. */
-function DraftFields({ project }: { project: string }): ReactNode {
-  const [name, gib, region] = [
-    Form.useWatch<string | undefined>('name'),
-    Form.useWatch<number | undefined>('gib'),
-    Form.useWatch<string | undefined>('region'),
-  ];
-  const draft = request({ name: name ?? '', gib: gib ?? 0, region });
-  const options = { headers: { 'X-Project': project }, params: { query: { dry_run: true } }, body: draft };
-  const quote = useQuery({
-    queryKey: ['volume-quote', project, draft],
-    queryFn: () => body(http.POST('/v1/volumes', options)),
-    enabled: NAME.test(draft.name) && draft.size_bytes > 0,
-    placeholderData: keepPreviousData,
-    retry: false,
-    // Creating the volume refreshes all other queries. This one would then be refused, since the name is taken.
-    staleTime: 'static',
-    gcTime: 0,
-  });
+function CreateVolume({ project }: InProject): ReactNode {
+  const regions = useRegions();
+  const ask = async (draft: Draft): Promise<Quoted<Named>> => {
+    const options = { headers: { 'X-Project': project }, body: request(draft) };
+    const estimate = await body(http.POST('/v1/volumes:estimate', options));
+    return { terms: <Price estimate={estimate} />, start: () => http.POST('/v1/volumes', options) };
+  };
+
   return (
-    <>
+    <QuotedButton<Draft, Named>
+      label={t.create}
+      title={t.create}
+      description={t.createEffect}
+      initialValues={{ gib: 10 }}
+      done={created}
+      ask={ask}
+    >
       <Form.Item name="name" label={common.name} rules={[{ required: true, pattern: NAME, message: t.nameRule }]}>
         <Input autoComplete="off" spellCheck={false} />
       </Form.Item>
       <Size min={0.001} />
       <Form.Item name="region" label={common.region}>
-        <Select allowClear showSearch placeholder={t.ownRegion} options={useRegions().map((value) => ({ value }))} />
+        <Select allowClear showSearch placeholder={t.ownRegion} options={regions.map((value) => ({ value }))} />
       </Form.Item>
-      <ErrorAlert error={quote.error} />
-      {quote.data && <p aria-live="polite">{`${t.price}: ${perDay(quote.data)}`}</p>}
-      {quote.data?.protection && <p>{snapshotsPerDay(quote.data.protection.costs)}</p>}
-    </>
+    </QuotedButton>
   );
 }
 
@@ -231,23 +226,7 @@ function VolumeList({ project }: InProject): ReactNode {
     ...POLL,
   });
   return (
-    <ProjectPanel
-      project={project}
-      actions={
-        can('submit', project) && (
-          <DialogButton<Draft, Named>
-            label={t.create}
-            title={t.create}
-            description={t.createEffect}
-            initialValues={{ gib: 10 }}
-            done={created}
-            onSubmit={(draft) => http.POST('/v1/volumes', { headers, body: request(draft) })}
-          >
-            <DraftFields project={project} />
-          </DialogButton>
-        )
-      }
-    >
+    <ProjectPanel project={project} actions={can('submit', project) && <CreateVolume project={project} />}>
       <DataTable<Volume>
         label={t.title}
         query={volumes}
@@ -269,7 +248,7 @@ function VolumeList({ project }: InProject): ReactNode {
           { title: t.copies, cell: (volume) => <Copies volume={volume} /> },
           { title: t.size, align: 'right', cell: ({ size_bytes }) => bytes(size_bytes) },
           { title: t.used, align: 'right', cell: ({ used_bytes }) => bytes(used_bytes) },
-          { title: t.price, align: 'right', cell: perDay },
+          { title: t.price, align: 'right', cell: perHour },
           { title: common.created, secondary: true, cell: ({ created_at }) => <Time value={created_at} /> },
           actionsColumn((volume) => <Actions volume={volume} />),
         ]}
