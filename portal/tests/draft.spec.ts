@@ -102,8 +102,10 @@ test('a new sweep is limited to some runs at a time', async ({ page }) => {
 });
 
 test('a checkpoint that was declined stays declined after a reload', async ({ page }) => {
-  const id = await submit('diverged', 'sleep 600', { checkpoint: { path: 'state' } }, 'browser');
-  cli(['task', 'cancel', id]);
+  const checkpoint = { path: 'state', every: '1s' };
+  const id = await submit('diverged', 'mkdir -p state; echo 7 > state/step; sleep 600', { checkpoint }, 'browser');
+  await expect.poll(async () => (await call('GET', `/v1/tasks/${id}`)).checkpoint).toBeTruthy();
+  cli(['task', 'cancel', id, '--yes']);
   await openAs(page, 'submitter', `/tasks/new?from=${id}&project=browser`);
 
   const resume = page.getByLabel("Start from the earlier task's checkpoint");

@@ -19,7 +19,7 @@ for (const [locale, words] of Object.entries(PARTNER_FORM)) {
       await button(page, words.add).click();
 
       const dialog = page.getByRole('dialog');
-      const fields = { name: 'silent', legal_name: 'Silent Ltd', enterprise: 'SILENT', contacts_0_name: 'Li' };
+      const fields = { name: 'silent', legal_name: 'Silent Ltd', enterprise: 'PSILENT01', contacts_0_name: 'Li' };
       for (const [name, value] of Object.entries(fields))
         await dialog.locator(`input[id$="_${name}"]`).first().fill(value);
       await button(dialog, words.confirm).click();

@@ -30,7 +30,7 @@ test('a model is tried, scaled and taken down', async ({ page, expectedErrors })
 
   await page.getByRole('button', { name: 'Scale' }).click();
   await fillDialog(page, 'Scale', { 'Fewest replicas': '0', 'Most replicas': '0' });
-  await expect(page.getByText('Scaled to zero')).toBeVisible();
+  await expect(page.getByText('Scaled to zero', { exact: true })).toBeVisible();
   // The service's page may refresh once more before the list replaces it.
   expectedErrors.push(/404.*\/v1\/services\/echo/);
   await page.getByRole('button', { name: 'Take down' }).click();

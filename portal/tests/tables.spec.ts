@@ -28,13 +28,13 @@ test('each of ten metrics has a column, and the user can hide some', async ({ pa
 });
 
 test("an invoice's large amounts are in view", async ({ page }) => {
-  const [{ id }] = (await call('GET', '/v1/invoices')).items;
-  const json = await call('GET', `/v1/invoices/${encodeURIComponent(id)}`);
+  const [{ number }] = (await call('GET', '/v1/invoices')).items;
+  const json = await call('GET', `/v1/invoices/${number}`);
   const large = { amount_micro: 987_654_320_000, credit_micro: 123_456_780_000, quantity_micro: 123_456_789_012 };
   json.detail.items = [{ ...json.detail.items[0], ...large }];
   await page.route('**/v1/invoices/*', (route) => route.fulfill({ json }));
 
-  await openAs(page, 'finance', `/billing/invoices/${encodeURIComponent(id)}`);
+  await openAs(page, 'finance', `/billing/invoices/${number}`);
   await expect(page.getByRole('cell', { name: '987,654.32' })).toBeInViewport({ ratio: 0.99 });
 });
 
@@ -43,7 +43,7 @@ for (const [locale, stop] of Object.entries({ 'en-US': 'Stop', 'zh-CN': '停止'
     test.use({ locale });
 
     test(`a running workspace's buttons are in view in ${locale}`, async ({ page }) => {
-      const workspace = { id: 'w', name: 'a-workspace-with-a-long-name', project: 'browser', state: 'running' };
+      const workspace = { name: 'a-workspace-with-a-long-name', project: 'browser', state: 'running' };
       const run = { task: '0'.repeat(26), region: 'guangzhou', time_left_s: 86_000, stops_in_s: 3000 };
       const spec = { gpus: 'H800:8', cpu: '128', memory: '1024 GiB', idle_after_s: 3600 };
       const items = [{ ...workspace, ...run, spec, created_by: 'test-submitter', size_bytes: 2 ** 34 }];

@@ -81,10 +81,10 @@ test('a secret, a budget and an approval rule are replaced only from their rows'
   await button(page, 'Require approval').click();
   await dialog.getByLabel('Project').fill('taken');
   await page.keyboard.press('Enter');
-  await expectRefused('Require approval', { 'Above': '9', Currency: 'CNY' });
+  await expectRefused('Require approval', { Above: '9', Currency: 'CNY' });
   const row = page.getByRole('row', { name: /^taken/ });
   await button(row, 'Edit').click();
-  await fillDialog(page, 'Save', { 'Above': '9' });
+  await fillDialog(page, 'Save', { Above: '9' });
   await expect(row).toContainText('9.00 CNY');
   await call('DELETE', '/v1/approval-thresholds/taken/CNY');
 });

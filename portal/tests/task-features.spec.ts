@@ -44,16 +44,18 @@ test('an array with a secret survives the form, shows its elements, and can be e
 });
 
 test('a volume is priced, created, grown and removed', async ({ page }) => {
+  // The ring charges nothing for volumes.
+  const estimate = await call('POST', '/v1/volumes:estimate', { name: 'pip-cache', size_bytes: 2 ** 28 });
+  const costs = [{ currency: 'CNY', total_micro: 0, day_micro: 1_230_000 }];
+  await page.route('**/v1/volumes:estimate', (route) => route.fulfill({ json: { ...estimate, costs } }));
+
   await openAs(page, 'admin', '/tasks/volumes');
   const dialog = page.getByRole('dialog');
   const row = page.getByRole('row', { name: /pip-cache/ });
   await page.getByRole('button', { name: 'Create volume' }).click();
-  // The size comes first: a name starts the quote, and this disk may have no room for the default 10 GiB.
   await dialog.getByLabel('Size').fill('0.25');
   await dialog.getByLabel('Name').fill('pip-cache');
-  const { costs } = await call('POST', '/v1/volumes:estimate', { name: 'pip-cache', size_bytes: 2 ** 28 });
-  const perDay = (Math.ceil(costs[0].day_micro / 10_000) / 100).toFixed(2);
-  await expect(dialog).toContainText(`Costs at most ${perDay} CNY a day.`);
+  await expect(dialog).toContainText('Costs at most 1.23 CNY a day.');
   await dialog.getByRole('button', { name: 'Create volume' }).click();
   await expect(row).toContainText('256 MiB');
   await expect(row).toContainText('Empty');
