@@ -3,10 +3,10 @@ import { call, SHORT_LOGS } from './ring';
 
 test('an array with a secret survives the form, shows its elements, and can be edited again', async ({ page }) => {
   await openAs(page, 'admin', '/admin/projects?tab=secrets');
-  await page.getByRole('button', { name: 'Set secret' }).click();
+  await page.getByRole('button', { name: 'Add secret' }).click();
   await page.getByRole('dialog').getByLabel('Name').fill('SWEEP_TOKEN');
   await page.getByRole('dialog').getByLabel('Value').fill('open sesame');
-  await page.getByRole('dialog').getByRole('button', { name: 'Set secret' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Add secret' }).click();
   await expect(page.getByRole('cell', { name: 'SWEEP_TOKEN' })).toBeVisible();
 
   await page.goto('/tasks/new?mode=yaml');
@@ -44,15 +44,18 @@ test('an array with a secret survives the form, shows its elements, and can be e
 });
 
 test('a volume is priced, created, grown and removed', async ({ page }) => {
+  // The ring charges nothing for volumes.
+  const estimate = await call('POST', '/v1/volumes:estimate', { name: 'pip-cache', size_bytes: 2 ** 28 });
+  const costs = [{ currency: 'CNY', total_micro: 0, day_micro: 1_230_000 }];
+  await page.route('**/v1/volumes:estimate', (route) => route.fulfill({ json: { ...estimate, costs } }));
+
   await openAs(page, 'admin', '/tasks/volumes');
   const dialog = page.getByRole('dialog');
   const row = page.getByRole('row', { name: /pip-cache/ });
   await page.getByRole('button', { name: 'Create volume' }).click();
-  // The size comes first: a name starts the quote, and this disk may have no room for the default 10 GiB.
   await dialog.getByLabel('Size').fill('0.25');
   await dialog.getByLabel('Name').fill('pip-cache');
-  await expect(dialog).toContainText('Per day:');
-  await expect(dialog).toContainText('Automatic snapshots, at most per day:');
+  await expect(dialog).toContainText('Costs at most 1.23 CNY a day.');
   await dialog.getByRole('button', { name: 'Create volume' }).click();
   await expect(row).toContainText('256 MiB');
   await expect(row).toContainText('Empty');

@@ -5,6 +5,7 @@ import { Form, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { choices, useCurrencies, useProjectNames } from '@/api/choices';
 import { api, http, POLL, type Schema } from '@/api/client';
+import { refuseExisting } from '@/api/create';
 import { useAccess } from '@/api/session';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -12,12 +13,13 @@ import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { required } from '@/ui/forms';
+import { reached } from '@/ui/outcomes';
 import { Page, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { usePaging } from '@/ui/url';
-import { AmountField, parseMicro } from './amounts';
+import { AmountField } from './amounts';
 import { rounded } from './currency';
 import { CurrencyField } from './CurrencyField';
 import { costsInWords } from './Estimate';
@@ -43,6 +45,8 @@ const t = texts({
     '没有结束时间的项目按 30 天计算。设置后，未设金额的币种下任何支出都需要审批。',
   ],
   noThresholds: ['No project requires an approval', '没有项目要求审批'],
+  ruleSaved: ['The rule is saved', '审批规则已保存'],
+  ruleRemoved: ['The rule is removed', '审批规则已删除'],
 });
 
 const states = enumeration({
@@ -77,13 +81,14 @@ function Decisions({ approval }: { approval: Approval }): ReactNode {
   const isOwn = requested_by === user;
   const mayDecide = !isOwn && (can('settle') || can('grant', project));
   const target = { params: { path: { approval: id } } };
-  const dialog = { title: `${kindLabel(kind)} ${name}`, description: costsInWords(costs), button: IN_ROW };
+  const dialog = { title: `${kindLabel(kind)} ${name}`, project, description: costsInWords(costs), button: IN_ROW };
   return (
     <>
       {mayDecide && (
         <DialogButton
           {...dialog}
           label={t.approve}
+          done={reached(name, states.label)}
           onSubmit={() => http.POST('/v1/approvals/{approval}/approve', target)}
         />
       )}
@@ -92,6 +97,7 @@ function Decisions({ approval }: { approval: Approval }): ReactNode {
           danger
           {...dialog}
           label={isOwn ? t.withdraw : t.reject}
+          done={reached(name, states.label)}
           onSubmit={() => http.POST('/v1/approvals/{approval}/reject', target)}
         />
       )}
@@ -99,18 +105,37 @@ function Decisions({ approval }: { approval: Approval }): ReactNode {
   );
 }
 
+interface Rule {
+  project: string;
+  currency: string;
+  amount: number;
+}
+
+function saveRule({ amount, ...path }: Rule): Promise<unknown> {
+  return http.PUT(THRESHOLD, { params: { path }, body: { above_micro: amount } });
+}
+
+async function addRule(rule: Rule): Promise<unknown> {
+  const { project, currency } = rule;
+  await refuseExisting(
+    `${project} · ${currency}`,
+    (query) => http.GET('/v1/approval-thresholds', { params: { query } }),
+    (other) => other.project === project && other.currency === currency,
+  );
+  return saveRule(rule);
+}
+
 function RequireApproval(): ReactNode {
   const projects = useProjectNames();
   const [currency] = useCurrencies();
   return (
-    <DialogButton<{ project: string; currency: string; amount: string }, unknown>
+    <DialogButton<Rule, unknown>
       label={t.require}
       title={t.require}
       description={t.requireEffect}
       initialValues={{ currency }}
-      onSubmit={({ amount, ...path }) =>
-        http.PUT(THRESHOLD, { params: { path }, body: { above_micro: parseMicro(amount) } })
-      }
+      done={t.ruleSaved}
+      onSubmit={addRule}
     >
       <Form.Item name="project" label={common.project} rules={required()}>
         <Select showSearch options={choices(projects)} />
@@ -125,14 +150,28 @@ function Thresholds(): ReactNode {
   const { can } = useAccess();
   const paging = usePaging('threshold_');
   const thresholds = api.useQuery('get', '/v1/approval-thresholds', { params: { query: paging.query } });
-  const remove = ({ project, currency }: Threshold): ReactNode => (
-    <DialogButton
-      danger
-      label={common.remove}
-      title={`${project} · ${currency}`}
-      button={IN_ROW}
-      onSubmit={() => http.DELETE(THRESHOLD, { params: { path: { project, currency } } })}
-    />
+  const actions = ({ project, currency, above_micro }: Threshold): ReactNode => (
+    <>
+      <DialogButton<Pick<Rule, 'amount'>, unknown>
+        label={common.edit}
+        title={`${project} · ${currency}`}
+        confirm={common.save}
+        button={IN_ROW}
+        initialValues={{ amount: above_micro }}
+        done={t.ruleSaved}
+        onSubmit={({ amount }) => saveRule({ project, currency, amount })}
+      >
+        <AmountField label={t.above} currency={currency} />
+      </DialogButton>
+      <DialogButton
+        danger
+        label={common.remove}
+        title={`${project} · ${currency}`}
+        button={IN_ROW}
+        done={t.ruleRemoved}
+        onSubmit={() => http.DELETE(THRESHOLD, { params: { path: { project, currency } } })}
+      />
+    </>
   );
   return (
     <Panel flush title={t.thresholds} actions={can('settle') && <RequireApproval />}>
@@ -145,7 +184,7 @@ function Thresholds(): ReactNode {
         columns={[
           { title: common.project, cell: ({ project }) => project },
           { title: t.above, align: 'right', cell: ({ above_micro, currency }) => rounded(above_micro, currency) },
-          can('settle') && actionsColumn(remove),
+          can('settle') && actionsColumn(actions),
         ]}
       />
     </Panel>

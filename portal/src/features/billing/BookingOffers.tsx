@@ -1,15 +1,17 @@
 /** Searches the regions for servers to book, and buys an offer. */
 
-import { Button, Form, Input, InputNumber, Select } from 'antd';
+import { Button, Form, Input, Select } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { api, body, http, type Schema } from '@/api/client';
 import { useProjects } from '@/features/tasks/choices';
+import { useProposedProject } from '@/features/tasks/currentProject';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable, type Column } from '@/ui/DataTable';
 import { dateTime, duration, milli, MISSING } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
@@ -37,6 +39,7 @@ const t = texts({
   nameRule: ['Use up to 63 lower-case letters, digits and hyphens.', '最多 63 个小写字母、数字或连字符。'],
   none: ['No region offers such servers', '没有区域提供此类服务器'],
   unreachable: [(regions: string) => `No response from ${regions}.`, (regions: string) => `${regions} 未响应。`],
+  booked: ['The booking is placed', '已提交预订'],
 });
 
 type Terms = Schema['BookingOfferView'];
@@ -101,6 +104,7 @@ async function quoteBooking(offer: Terms, name: string, project: string): Promis
 
 function Offers({ search }: { search: Search }): ReactNode {
   const projects = useProjects('machines').data ?? [];
+  const proposed = useProposedProject(projects);
   const query = {
     chip_model: search.model || undefined,
     chips: search.chips ?? undefined,
@@ -116,7 +120,8 @@ function Offers({ search }: { search: Search }): ReactNode {
       title={`${t.book}: ${offer.region} / ${offer.pool}`}
       description={`${t.effect} ${cancellationTerms(offer)}`}
       button={IN_ROW}
-      initialValues={{ project: projects.includes('default') ? 'default' : projects[0] }}
+      initialValues={{ project: proposed }}
+      done={t.booked}
       ask={({ name, project }) => quoteBooking(offer, name, project)}
     >
       <Form.Item
@@ -155,18 +160,12 @@ export function BookingOffers(): ReactNode {
             <Form.Item name="model" label={t.model}>
               <Input autoComplete="off" spellCheck={false} placeholder="A100" />
             </Form.Item>
-            <Form.Item name="chips" label={t.chips}>
-              <InputNumber min={1} precision={0} />
-            </Form.Item>
-            <Form.Item name="servers" label={t.servers}>
-              <InputNumber min={1} precision={0} />
-            </Form.Item>
+            <NumberField name="chips" label={t.chips} min={1} decimals={0} />
+            <NumberField name="servers" label={t.servers} min={1} decimals={0} />
             <Form.Item name="from" label={t.from}>
               <Input type="datetime-local" max="9999-12-31T23:59" />
             </Form.Item>
-            <Form.Item name="days" label={t.days} rules={required()}>
-              <InputNumber min={0.01} max={366} />
-            </Form.Item>
+            <NumberField name="days" label={t.days} required min={0.01} max={366} />
           </div>
           <Button htmlType="submit">{common.search}</Button>
         </Form>

@@ -4,6 +4,7 @@ import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { choices, useCurrencies, useProjectNames } from '@/api/choices';
 import { api, http, POLL, type Schema } from '@/api/client';
+import { refuseExisting } from '@/api/create';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -18,8 +19,8 @@ import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { Chip } from '@/ui/Status';
 import { usePaging, useQueryParams } from '@/ui/url';
-import { AmountField, parseMicro } from './amounts';
-import { decimal, exact, rounded } from './currency';
+import { AmountField } from './amounts';
+import { exact, rounded } from './currency';
 import { CurrencyField } from './CurrencyField';
 import { monthName } from './months';
 
@@ -27,10 +28,7 @@ const t = texts({
   title: ['Budgets', '预算'],
   about: ['Limits on what a project spends, each month or in total.', '按月或按累计总额限制项目的支出。'],
   add: ['Add budget', '添加预算'],
-  replaces: [
-    "It replaces the project's budget for the same currency and period, if there is one.",
-    '如果该项目已有相同币种和周期的预算，将被替换。',
-  ],
+  budgetOf: [(project: string) => `This budget of ${project}`, (project: string) => `${project} 的这项预算`],
   edit: [(project: string) => `Change the budget of ${project}`, (project: string) => `修改 ${project} 的预算`],
   remove: [(project: string) => `Remove the budget of ${project}?`, (project: string) => `删除 ${project} 的预算？`],
   removeEffect: [
@@ -51,6 +49,8 @@ const t = texts({
   ],
   empty: ['No budgets', '暂无预算'],
   emptyHint: ['A project without a budget can spend any amount.', '未设置预算的项目不受支出限制。'],
+  saved: ['The budget is saved', '预算已保存'],
+  removed: ['The budget is removed', '预算已删除'],
 });
 
 const spans = enumeration({ month: ['Each month', '每月'], total: ['In total', '累计'] });
@@ -65,15 +65,25 @@ type Budget = Schema['BudgetView'];
 type Key = Pick<Budget, 'project' | 'currency' | 'span'>;
 
 interface Limit {
-  amount: string;
+  amount: number;
   kind: string;
 }
 
 const PATH = '/v1/budgets/{project}/{currency}/{span}';
 
 function save({ project, currency, span, amount, kind }: Key & Limit): Promise<unknown> {
-  const body = { limit_micro: parseMicro(amount), hard: kind === 'hard' };
+  const body = { limit_micro: amount, hard: kind === 'hard' };
   return http.PUT(PATH, { params: { path: { project, currency, span } }, body });
+}
+
+async function add(budget: Key & Limit): Promise<unknown> {
+  const { project, currency, span } = budget;
+  await refuseExisting(
+    t.budgetOf(project),
+    (page) => http.GET('/v1/budgets', { params: { query: { ...page, project } } }),
+    (other) => other.currency === currency && other.span === span,
+  );
+  return save(budget);
 }
 
 function KindField(): ReactNode {
@@ -90,10 +100,10 @@ export function AddBudget({ project }: { project?: string }): ReactNode {
     <DialogButton<Key & Limit, unknown>
       label={t.add}
       title={t.add}
-      description={t.replaces}
       button={{ type: 'primary' }}
       initialValues={{ project, currency, span: 'month', kind: 'soft' }}
-      onSubmit={save}
+      done={t.saved}
+      onSubmit={add}
     >
       <div className="fields">
         <Form.Item name="project" label={common.project} rules={required()}>
@@ -119,7 +129,8 @@ function actions({ project, currency, span, limit_micro, hard }: Budget): ReactN
         title={t.edit(project)}
         confirm={common.save}
         button={IN_ROW}
-        initialValues={{ amount: decimal(limit_micro), kind: hard ? 'hard' : 'soft' }}
+        initialValues={{ amount: limit_micro, kind: hard ? 'hard' : 'soft' }}
+        done={t.saved}
         onSubmit={(limit) => save({ ...path, ...limit })}
       >
         <AmountField label={t.limit} currency={currency} />
@@ -131,6 +142,7 @@ function actions({ project, currency, span, limit_micro, hard }: Budget): ReactN
         title={t.remove(project)}
         description={t.removeEffect}
         button={IN_ROW}
+        done={t.removed}
         onSubmit={() => http.DELETE(PATH, { params: { path } })}
       />
     </>

@@ -7,9 +7,9 @@ import { hashKey, skipToken, useQuery } from '@tanstack/react-query';
 import { Button, Form, type ButtonProps } from 'antd';
 import { useEffect, useId, useState, type ReactNode } from 'react';
 import type { Schema } from '@/api/client';
-import { ApiError } from '@/api/error';
+import { ApiError, Refusal } from '@/api/error';
 import { texts } from '@/i18n';
-import { Dialog, type DialogProps } from '@/ui/Dialog';
+import { Dialog, type DialogProps, type Success } from '@/ui/Dialog';
 import { money } from '@/ui/format';
 import { Facts } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
@@ -111,7 +111,7 @@ export function QuotedDialog<Values, Result>({
   ask,
   children,
   ...dialog
-}: QuotedProps<Values, Result> & { onClose: () => void }): ReactNode {
+}: QuotedProps<Values, Result> & Success<Result> & { onClose: () => void }): ReactNode {
   const id = useId();
   const [entry, setEntry] = useState<Entry<Values>>({ state: 'typing' });
   const [round, setRound] = useState(0);
@@ -128,7 +128,7 @@ export function QuotedDialog<Values, Result>({
 
   const start = async (values: Values): Promise<Result> => {
     const isQuoted = entry.state === 'valid' && hashKey([entry.values]) === hashKey([values]);
-    if (!isQuoted || !data?.start) throw new Error(t.checkPrice);
+    if (!isQuoted || !data?.start) throw new Refusal(t.checkPrice);
 
     try {
       return await data.start();
@@ -172,7 +172,7 @@ export function QuotedButton<Values, Result>({
   label,
   button,
   ...dialog
-}: QuotedButtonProps<Values, Result>): ReactNode {
+}: QuotedButtonProps<Values, Result> & Success<Result>): ReactNode {
   const [open, setOpen] = useState(false);
   return (
     <>

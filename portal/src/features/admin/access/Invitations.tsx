@@ -37,6 +37,7 @@ const t = texts({
   by: ['Invited by', '邀请人'],
   expires: ['Expires', '到期时间'],
   revoke: ['Revoke this invitation?', '撤销该邀请？'],
+  revoked: ['The invitation is revoked', '邀请已撤销'],
 });
 
 const DAY_S = 86_400;
@@ -60,6 +61,7 @@ export function Invite({ project }: { project: string }): ReactNode {
     <DialogButton<Schema['NewProjectInvitation'], Schema['IssuedProjectInvitation']>
       label={t.invite}
       title={t.invite}
+      project={project}
       confirm={t.create}
       description={access.can('users') ? t.withAccount : t.withoutAccount}
       button={{ type: 'primary', disabled: roles.length === 0 }}
@@ -103,7 +105,9 @@ export function Invitations({ project }: { project: string }): ReactNode {
               danger
               label={w.revoke}
               title={t.revoke}
+              project={project}
               button={IN_ROW}
+              done={t.revoked}
               onSubmit={() => http.DELETE('/v1/project-invitations/{id}', { params: { path: { id } } })}
             />
           )),

@@ -1,6 +1,5 @@
 /** The pools of workers that order and release their own machines. */
 
-import { Form, InputNumber } from 'antd';
 import type { ReactNode } from 'react';
 import { api, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
@@ -10,8 +9,9 @@ import { Rows } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { dateTime, duration, number } from '@/ui/format';
-import { required } from '@/ui/forms';
 import { NodeDetail } from '@/ui/NodeDetail';
+import { NumberField } from '@/ui/NumberField';
+import { did } from '@/ui/outcomes';
 import { Facts, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
@@ -43,6 +43,7 @@ const t = texts({
     'It orders no more machines, and releases each one once it is unused.',
     '不再申请新机器，现有机器在不再使用后释放。',
   ],
+  turnedOff: ['The pool gets no more machines', '该资源池不再申请主机'],
 });
 
 const states = enumeration({
@@ -76,16 +77,13 @@ function actions({ pool, min, max, idle_s, ending }: Pool): ReactNode {
           confirm={common.save}
           button={IN_ROW}
           initialValues={{ min, max, idle: idle_s / 60 }}
+          done={did.save(pool)}
           onSubmit={save}
         >
           {(['min', 'max'] as const).map((name) => (
-            <Form.Item key={name} name={name} label={t[name]} rules={required()}>
-              <InputNumber min={0} precision={0} />
-            </Form.Item>
+            <NumberField key={name} name={name} label={t[name]} required decimals={0} />
           ))}
-          <Form.Item name="idle" label={t.idle} rules={required()}>
-            <InputNumber min={0} suffix={t.minutes} />
-          </Form.Item>
+          <NumberField name="idle" label={t.idle} required suffix={t.minutes} />
         </DialogButton>
         <DialogButton
           danger
@@ -93,6 +91,7 @@ function actions({ pool, min, max, idle_s, ending }: Pool): ReactNode {
           title={`${t.turnOff} ${pool}`}
           description={t.turnOffEffect}
           button={IN_ROW}
+          done={t.turnedOff}
           onSubmit={() => http.DELETE('/v1/pools/{pool}/elastic', target)}
         />
       </>

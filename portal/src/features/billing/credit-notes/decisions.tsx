@@ -9,9 +9,11 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
+import { reached, type Stateful } from '@/ui/outcomes';
 import { IN_ROW } from '@/ui/rowActions';
-import { AmountField, parseMicro } from '../amounts';
-import { decimal, exact } from '../currency';
+import { AmountField } from '../amounts';
+import { exact } from '../currency';
+import { noteStates } from '../words';
 
 const t = texts({
   dispute: ['Dispute', '申请减免'],
@@ -40,12 +42,13 @@ const t = texts({
   withdraw: ['Withdraw', '撤回'],
   withdrawTitle: ['Withdraw this request?', '撤回该申请？'],
   withdrawEffect: ['The charge stands.', '费用保持不变。'],
+  creditNote: ['Credit note', '费用减免'],
 });
 
 export type Note = Schema['CreditNoteView'];
 
 interface Values {
-  amount: string;
+  amount: number;
   note: string;
 }
 
@@ -60,7 +63,7 @@ export function NoteField({ label, optional }: { label: string; optional?: boole
 export function DisputeReceipt({ receipt }: { receipt: Schema['ReceiptView'] }): ReactNode {
   const params = { path: { receipt: receipt.id } };
   const dispute = async ({ amount, note }: Values): Promise<void> => {
-    const request = { note, amount_micro: parseMicro(amount) };
+    const request = { note, amount_micro: amount };
     const { state } = await body(http.POST('/v1/receipts/{receipt}/dispute', { params, body: request }));
     // The node returns an identical earlier request instead of making a new one.
     if (state === 'rejected' || state === 'withdrawn')
@@ -72,7 +75,7 @@ export function DisputeReceipt({ receipt }: { receipt: Schema['ReceiptView'] }):
       title={t.disputeTitle}
       description={t.disputeEffect(receipt.provider)}
       done={t.disputed}
-      initialValues={{ amount: decimal(receipt.amount_micro) }}
+      initialValues={{ amount: receipt.amount_micro }}
       onSubmit={dispute}
     >
       <AmountField label={t.credit} currency={receipt.currency} />
@@ -89,10 +92,10 @@ export function Decisions({ note }: { note: Note }): ReactNode {
   const { region } = useAccess();
   const { state, buyer, provider, amount_micro, currency } = note;
   const params = { path: { note: note.id } };
-  const approve = ({ amount, note: reply }: Values): Promise<unknown> =>
+  const approve = ({ amount, note: reply }: Values): Promise<Stateful> =>
     http.POST('/v1/credit-notes/{note}/approve', {
       params,
-      body: { amount_micro: parseMicro(amount), note: reply || undefined },
+      body: { amount_micro: amount, note: reply || undefined },
     });
   return (
     <>
@@ -102,7 +105,8 @@ export function Decisions({ note }: { note: Note }): ReactNode {
           title={t.approveTitle}
           description={t.approveEffect(buyer, exact(amount_micro, currency))}
           button={IN_ROW}
-          initialValues={{ amount: decimal(amount_micro) }}
+          initialValues={{ amount: amount_micro }}
+          done={reached(t.creditNote, noteStates.label)}
           onSubmit={approve}
         >
           <AmountField label={t.credit} currency={currency} />
@@ -110,12 +114,13 @@ export function Decisions({ note }: { note: Note }): ReactNode {
         </DialogButton>
       )}
       {provider === region && isOpen(note) && (
-        <DialogButton<{ note: string }, unknown>
+        <DialogButton<{ note: string }, Stateful>
           danger
           label={t.reject}
           title={t.rejectTitle}
           description={t.rejectEffect}
           button={IN_ROW}
+          done={reached(t.creditNote, noteStates.label)}
           onSubmit={(decision) => http.POST('/v1/credit-notes/{note}/reject', { params, body: decision })}
         >
           <NoteField label={t.reply} />
@@ -127,6 +132,7 @@ export function Decisions({ note }: { note: Note }): ReactNode {
           title={t.withdrawTitle}
           description={t.withdrawEffect}
           button={IN_ROW}
+          done={reached(t.creditNote, noteStates.label)}
           onSubmit={() => http.POST('/v1/credit-notes/{note}/withdraw', { params })}
         />
       )}

@@ -1,6 +1,6 @@
 /** The dialogs that pay money into a prepaid account and set its credit limit. */
 
-import { Checkbox, Form, Input, InputNumber } from 'antd';
+import { Checkbox, Form, Input } from 'antd';
 import type { ReactNode } from 'react';
 import { useCurrencies } from '@/api/choices';
 import { http, type Schema } from '@/api/client';
@@ -8,9 +8,9 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { IN_ROW } from '@/ui/rowActions';
-import { AmountField, parseMicro, parseSignedMicro } from '../amounts';
-import { decimal } from '../currency';
+import { AmountField } from '../amounts';
 import { CurrencyField } from '../CurrencyField';
 import { w } from '../words';
 import { HolderField, holderKey, holderOf } from './holder';
@@ -34,6 +34,8 @@ const t = texts({
   notice: ['Notice before runs are stopped', '停止任务前的通知期'],
   hours: ['hours', '小时'],
   unchanged: ['Unchanged; at first 72', '保持不变；默认 72'],
+  recorded: ['The amount is recorded', '金额已入账'],
+  limitSaved: ['The credit limit is saved', '信用额度已保存'],
 });
 
 type Account = Schema['PrepaidView'];
@@ -41,7 +43,7 @@ type Account = Schema['PrepaidView'];
 interface Values {
   holder: string;
   currency: string;
-  amount: string;
+  amount: number;
 }
 
 /** With `account`, the button is for its row. */
@@ -68,7 +70,7 @@ function AccountFields({ account, project }: Props): ReactNode {
 export function TopUp(props: Props): ReactNode {
   const save = ({ holder, currency, amount, reference }: Values & { reference: string }): Promise<unknown> =>
     http.POST('/v1/prepaid:top-up', {
-      body: { ...holderOf(holder), currency, amount_micro: parseSignedMicro(amount), reference: reference.trim() },
+      body: { ...holderOf(holder), currency, amount_micro: amount, reference: reference.trim() },
     });
   return (
     <DialogButton
@@ -77,6 +79,7 @@ export function TopUp(props: Props): ReactNode {
       description={t.topUpEffect}
       button={props.account && IN_ROW}
       initialValues={useInitial(props)}
+      done={t.recorded}
       onSubmit={save}
     >
       <AccountFields {...props} />
@@ -98,9 +101,7 @@ function LimitFields(): ReactNode {
       {!unlimited && (
         <div className="fields">
           <AmountField label={t.credit} extra={t.advance} />
-          <Form.Item name="hours" label={t.notice}>
-            <InputNumber className="full-width" min={0} suffix={t.hours} placeholder={t.unchanged} />
-          </Form.Item>
+          <NumberField name="hours" label={t.notice} suffix={t.hours} placeholder={t.unchanged} />
         </div>
       )}
     </>
@@ -114,7 +115,7 @@ export function SetLimit(props: Props): ReactNode {
       body: {
         ...holderOf(values.holder),
         currency: values.currency,
-        credit_limit_micro: values.unlimited ? null : parseMicro(values.amount),
+        credit_limit_micro: values.unlimited ? null : values.amount,
         notice_s: values.hours == null ? undefined : Math.round(values.hours * 3600),
       },
     });
@@ -128,9 +129,10 @@ export function SetLimit(props: Props): ReactNode {
       button={account && IN_ROW}
       initialValues={{
         ...useInitial(props),
-        amount: limit == null ? undefined : decimal(limit),
+        amount: limit ?? undefined,
         hours: account && account.notice_s / 3600,
       }}
+      done={t.limitSaved}
       onSubmit={save}
     >
       <AccountFields {...props} />

@@ -2,16 +2,18 @@
 
 import { DeleteOutlined, PlusOutlined } from '@ant-design/icons';
 import { useMutation, useQuery } from '@tanstack/react-query';
-import { AutoComplete, Button, Form, Input, InputNumber, Select } from 'antd';
-import { useState, type ReactNode } from 'react';
+import { AutoComplete, Button, Form, Input, Select } from 'antd';
+import { type ReactNode } from 'react';
 import { useNavigate, useParams } from 'react-router';
 import { api, body, http, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { required, showFieldErrors } from '@/ui/forms';
+import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Page, Panel } from '@/ui/Page';
-import { ErrorAlert, Loaded } from '@/ui/states';
+import { RequestForm } from '@/ui/RequestForm';
+import { Loaded } from '@/ui/states';
 import { nameOf, useTable, type Entry, type Table } from '../codes';
 import { Anatomy } from './Anatomy';
 import { fieldLabel, partLabel } from './segments';
@@ -54,9 +56,7 @@ function Chips({ locked }: { locked: boolean }): ReactNode {
               <Form.Item name={[name, 'model']} label={fieldLabel('chip_model')} rules={required()}>
                 <CodeSelect table="chips" keep={(chip) => chip.kind !== 'CPU'} disabled={locked} />
               </Form.Item>
-              <Form.Item name={[name, 'count']} label={t.quantity} rules={required()}>
-                <InputNumber min={1} precision={0} style={{ width: '100%' }} />
-              </Form.Item>
+              <NumberField name={[name, 'count']} label={t.quantity} required min={1} decimals={0} />
               <Form.Item label=" ">
                 <Button icon={<DeleteOutlined aria-hidden />} disabled={locked} onClick={() => remove(name)}>
                   {common.remove}
@@ -91,7 +91,6 @@ function Editor({
 }): ReactNode {
   const [form] = Form.useForm<Fields>();
   const navigate = useNavigate();
-  const [placed, setPlaced] = useState(false);
   const locked = current !== undefined;
   const preview = useMutation({
     mutationFn: async (values: Fields) => {
@@ -100,7 +99,6 @@ function Editor({
       const { cpi } = await body(http.POST('/v1/identifiers:encode', { body: fields }));
       return body(http.POST('/v1/identifiers:decode', { body: { cpi } }));
     },
-    onError: (error) => setPlaced(showFieldErrors(form, error)),
   });
   const save = useMutation({
     mutationFn: (cpi: string) =>
@@ -119,18 +117,32 @@ function Editor({
       {control}
     </Form.Item>
   );
-  const count = <InputNumber min={1} precision={0} style={{ width: '100%' }} />;
+  const count = (name: string): ReactNode => (
+    <NumberField name={name} label={fieldLabel(name)} required min={1} decimals={0} />
+  );
   const edited = (): void => [preview, save].forEach((mutation) => mutation.reset());
 
+  const buttons = (
+    <div className="row">
+      <Button type={preview.data ? 'default' : 'primary'} htmlType="submit" loading={preview.isPending}>
+        {t.preview}
+      </Button>
+      {preview.data && (
+        <Button type="primary" loading={save.isPending} onClick={() => save.mutate(preview.data.cpi)}>
+          {current ? common.save : t.submit}
+        </Button>
+      )}
+    </div>
+  );
   return (
-    <Form
+    <RequestForm
       form={form}
       className="stack"
-      layout="vertical"
       initialValues={initial}
       onValuesChange={edited}
       onFinish={preview.mutate}
-      scrollToFirstError
+      error={save.error ?? preview.error}
+      footer={buttons}
     >
       <Panel title={partLabel('x')}>
         <div className="fields">
@@ -154,10 +166,10 @@ function Editor({
         <div className="fields">
           {field('server_type', <CodeSelect table="server_types" disabled={locked} />)}
           {field('cpu_model', <CodeSelect table="chips" keep={(chip) => chip.kind === 'CPU'} disabled={locked} />)}
-          {field('cores', count)}
+          {count('cores')}
           {field('memory', <Input placeholder="2048 GiB" />, false)}
           {field('server_storage', <Input placeholder="30 TB" />, false)}
-          {field('servers', count)}
+          {count('servers')}
         </div>
       </Panel>
       <Panel title={partLabel('z')} description={t.pathHelp}>
@@ -173,18 +185,7 @@ function Editor({
           <Anatomy description={preview.data.description} />
         </Panel>
       )}
-      <ErrorAlert error={save.error ?? (placed ? null : preview.error)} />
-      <div className="row">
-        <Button type={preview.data ? 'default' : 'primary'} htmlType="submit" loading={preview.isPending}>
-          {t.preview}
-        </Button>
-        {preview.data && (
-          <Button type="primary" loading={save.isPending} onClick={() => save.mutate(preview.data.cpi)}>
-            {current ? common.save : t.submit}
-          </Button>
-        )}
-      </div>
-    </Form>
+    </RequestForm>
   );
 }
 

@@ -1,21 +1,23 @@
 /** The dialogs that create and resize a machine. Both show the node's price before they order. */
 
 import { useQuery } from '@tanstack/react-query';
-import { Form, Input, InputNumber, Select } from 'antd';
+import { Form, Input, Select } from 'antd';
 import { useEffect, useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { body, http, type Schema } from '@/api/client';
 import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { useProjects, useRegions } from '@/features/tasks/choices';
+import { useProposedProject } from '@/features/tasks/currentProject';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { duration } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Facts } from '@/ui/Page';
 import { IN_ROW } from '@/ui/rowActions';
 import { ErrorAlert } from '@/ui/states';
-import { GIB, nameOf, priceOf, sizeOf, words, type Machine } from './machine';
+import { GIB, machineState, nameOf, priceOf, sizeOf, words, type Machine } from './machine';
 
 const t = texts({
   create: ['Create a machine', '创建主机'],
@@ -173,15 +175,15 @@ function SizeFields({ current }: { current?: Machine['size'] }): ReactNode {
       <Form.Item name="gpus" label={words.chips}>
         <Input autoComplete="off" placeholder={current ? String(current.chip_milli / 1000) : 'H800:8'} />
       </Form.Item>
-      <Form.Item name="cores" label={words.cores}>
-        <InputNumber className="full-width" min={1} placeholder={hint(current?.cpu_milli, 1000)} />
-      </Form.Item>
-      <Form.Item name="memory" label={words.memory}>
-        <InputNumber className="full-width" min={0.25} suffix="GiB" placeholder={hint(current?.memory_bytes, GIB)} />
-      </Form.Item>
-      <Form.Item name="disk" label={t.disk}>
-        <InputNumber className="full-width" min={1} suffix="GiB" placeholder={hint(current?.storage_bytes, GIB)} />
-      </Form.Item>
+      <NumberField name="cores" label={words.cores} min={1} placeholder={hint(current?.cpu_milli, 1000)} />
+      <NumberField
+        name="memory"
+        label={words.memory}
+        min={0.25}
+        suffix="GiB"
+        placeholder={hint(current?.memory_bytes, GIB)}
+      />
+      <NumberField name="disk" label={t.disk} min={1} suffix="GiB" placeholder={hint(current?.storage_bytes, GIB)} />
     </div>
   );
 }
@@ -223,6 +225,7 @@ function DraftFields({ projects }: { projects: string[] }): ReactNode {
 
 export function CreateMachine(): ReactNode {
   const projects = useProjects('machines').data ?? [];
+  const project = useProposedProject(projects);
   return (
     <QuotedButton<Draft, Machine>
       label={t.create}
@@ -231,7 +234,8 @@ export function CreateMachine(): ReactNode {
       description={t.createEffect}
       width={600}
       button={{ type: 'primary', disabled: projects.length === 0 }}
-      initialValues={{ project: projects[0] }}
+      initialValues={{ project }}
+      done={(data) => machineState({ data })}
       ask={quoteMachine}
     >
       <DraftFields projects={projects} />
@@ -244,9 +248,11 @@ export function ResizeMachine({ machine }: { machine: Machine }): ReactNode {
     <DialogButton<Size, Machine>
       label={t.resize}
       title={`${t.resize} ${nameOf(machine)}`}
+      project={machine.project}
       description={t.resizeEffect}
       width={600}
       button={IN_ROW}
+      done={(data) => machineState({ data })}
       onSubmit={(size) => resize(machine, size)}
     >
       <SizeFields current={machine.size} />

@@ -1,15 +1,17 @@
 /** The dialog that provisions a machine by an operation: in a server class of this region, with its own user data. */
 
-import { Form, Input, InputNumber, Select } from 'antd';
+import { Form, Input, Select } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { http, idempotencyKey, type Schema } from '@/api/client';
 import { useProjects } from '@/features/tasks/choices';
+import { useProposedProject } from '@/features/tasks/currentProject';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { duration, money } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { GIB, words } from './machine';
 
 const t = texts({
@@ -32,6 +34,7 @@ const t = texts({
     (price: string) => `每小时标价：整机 ${price}，按所占份额计费。`,
   ],
   ready: [(time: string) => `Ready in about ${time}.`, (time: string) => `预计 ${time}后就绪。`],
+  ordered: ['The machine is ordered', '已订购主机'],
 });
 
 type Pool = Schema['PricedPool'];
@@ -54,15 +57,6 @@ interface Values {
   chips?: number;
   image?: string;
   user_data?: string;
-}
-
-function Amount(props: { name: string; label: string; min: number; max?: number; suffix?: string }): ReactNode {
-  const { name, label, ...input } = props;
-  return (
-    <Form.Item name={name} label={label} rules={required()}>
-      <InputNumber className="full-width" precision={0} {...input} />
-    </Form.Item>
-  );
 }
 
 function terms({ pool, server }: Kind): string {
@@ -88,11 +82,33 @@ function Fields({ kinds, projects }: { kinds: Kind[]; projects: string[] }): Rea
         <Select showSearch options={choices(kinds.map((one) => one.key))} />
       </Form.Item>
       <div className="fields">
-        <Amount name="cores" label={words.cores} min={1} max={most && most.cpu_milli / 1000} />
-        <Amount name="memory" label={words.memory} min={1} max={most && most.memory_bytes / GIB} suffix="GiB" />
-        <Amount name="storage" label={t.storage} min={0} max={most && most.storage_bytes / GIB} suffix="GiB" />
+        <NumberField
+          required
+          decimals={0}
+          name="cores"
+          label={words.cores}
+          min={1}
+          max={most && most.cpu_milli / 1000}
+        />
+        <NumberField
+          required
+          decimals={0}
+          name="memory"
+          label={words.memory}
+          min={1}
+          max={most && most.memory_bytes / GIB}
+          suffix="GiB"
+        />
+        <NumberField
+          required
+          decimals={0}
+          name="storage"
+          label={t.storage}
+          max={most && most.storage_bytes / GIB}
+          suffix="GiB"
+        />
         {most && most.chip_milli > 0 && (
-          <Amount name="chips" label={words.chips} min={0} max={most.chip_milli / 1000} />
+          <NumberField required decimals={0} name="chips" label={words.chips} max={most.chip_milli / 1000} />
         )}
       </div>
       <Form.Item name="image" label={words.image}>
@@ -107,6 +123,7 @@ function Fields({ kinds, projects }: { kinds: Kind[]; projects: string[] }): Rea
 
 export function Provision({ pools }: { pools: Pool[] }): ReactNode {
   const projects = useProjects('machines').data ?? [];
+  const proposed = useProposedProject(projects);
   // A repeat after a lost response must not order a second machine.
   const [key, setKey] = useState(idempotencyKey);
   const kinds = pools.flatMap((pool) =>
@@ -142,7 +159,8 @@ export function Provision({ pools }: { pools: Pool[] }): ReactNode {
       description={t.effect}
       width={600}
       button={{ disabled: kinds.length === 0 || projects.length === 0 }}
-      initialValues={{ project: projects[0], kind: kinds[0]?.key, cores: 2, memory: 4, storage: 0, chips: 1 }}
+      initialValues={{ project: proposed, kind: kinds[0]?.key, cores: 2, memory: 4, storage: 0, chips: 1 }}
+      done={t.ordered}
       onSubmit={order}
     >
       <Fields kinds={kinds} projects={projects} />

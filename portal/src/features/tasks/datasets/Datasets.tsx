@@ -21,7 +21,7 @@ import { Time } from '@/ui/Time';
 import { usePaging, useQueryParams, type Paging } from '@/ui/url';
 import { useRegions } from '../choices';
 import { PartsSwitch, useHidesParts } from '../parts';
-import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
+import { CurrentProject, ProjectPanel, type InProject } from '../ProjectList';
 import { taskPath } from '../task';
 import { Cache } from './Cache';
 import { OneCopy, ProtectDataset } from './Copies';
@@ -65,6 +65,8 @@ const t = texts({
   lost: [(regions: string) => `Lost in ${regions}`, (regions: string) => `${regions} 中的副本已丢失`],
   everywhere: ['The version, in all regions', '所有区域中的该版本'],
   only: [(region: string) => `Only the copy in ${region}`, (region: string) => `仅 ${region} 中的副本`],
+  requested: ['The copy is requested', '已申请副本'],
+  removed: ['The removal was accepted', '已受理删除'],
 });
 
 function Places({ dataset }: { dataset: Dataset }): ReactNode {
@@ -141,6 +143,7 @@ function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
           title={dataset}
           description={t.copyEffect}
           button={IN_ROW}
+          done={t.requested}
           onSubmit={({ region }) => http.PUT('/v1/datasets/{dataset}/copies/{region}', copy(region))}
         >
           <Form.Item name="region" label={common.region} rules={[{ required: true }]}>
@@ -157,6 +160,7 @@ function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
           description={t.removeEffect}
           button={IN_ROW}
           initialValues={{ region: '' }}
+          done={t.removed}
           onSubmit={({ region }) =>
             region
               ? http.DELETE('/v1/datasets/{dataset}/copies/{region}', copy(region))
@@ -239,7 +243,7 @@ export default function Datasets(): ReactNode {
   const { can } = useAccess();
   return (
     <Page title={t.title} description={t.about}>
-      <ChosenProject list={DatasetList} />
+      <CurrentProject>{(project) => <DatasetList project={project} />}</CurrentProject>
       {can('inspect') && <Cache />}
     </Page>
   );

@@ -1,7 +1,7 @@
 /** The keys with which programs call a service. */
 
 import { useQuery } from '@tanstack/react-query';
-import { Form, Input, InputNumber } from 'antd';
+import { Form, Input } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, type Schema } from '@/api/client';
 import { texts } from '@/i18n';
@@ -11,6 +11,7 @@ import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { MISSING } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
 import { Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
@@ -31,6 +32,7 @@ const t = texts({
   ],
   revoke: ['Revoke', '吊销'],
   none: ['No program can call it without a key', '程序需要密钥才能调用该服务'],
+  revoked: ['The key is revoked', '密钥已撤销'],
 });
 
 type Key = Schema['ServiceKeyView'];
@@ -63,6 +65,7 @@ export function Keys({ service }: { service: Service }): ReactNode {
       label={t.revoke}
       title={`${t.revoke} ${name}`}
       button={IN_ROW}
+      done={t.revoked}
       onSubmit={() =>
         http.DELETE('/v1/services/{service}/keys/{service_key}', {
           headers,
@@ -77,9 +80,7 @@ export function Keys({ service }: { service: Service }): ReactNode {
       <Form.Item name="name" label={common.name} rules={required()}>
         <Input autoComplete="off" spellCheck={false} />
       </Form.Item>
-      <Form.Item name="days" label={t.days} extra={t.never}>
-        <InputNumber min={0.01} suffix={t.unit} />
-      </Form.Item>
+      <NumberField name="days" label={t.days} extra={t.never} min={0.01} suffix={t.unit} />
     </DialogButton>
   );
   return (

@@ -1,7 +1,7 @@
 /** One service: its replicas and traffic, and a box to try its model. */
 
 import { keepPreviousData, useQuery } from '@tanstack/react-query';
-import { Alert, Button, Form, InputNumber } from 'antd';
+import { Alert, Button, Form } from 'antd';
 import type { ReactNode } from 'react';
 import { Link, useNavigate, useParams } from 'react-router';
 import { body, http, POLL, type Schema } from '@/api/client';
@@ -13,14 +13,16 @@ import { Rows } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { MISSING, money } from '@/ui/format';
-import { required } from '@/ui/forms';
 import { NodeNote } from '@/ui/NodeDetail';
+import { NumberField } from '@/ui/NumberField';
+import type { Entered } from '@/ui/numbers';
+import { reached, type Stateful } from '@/ui/outcomes';
 import { Facts, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
-import { useQueryParams } from '@/ui/url';
 import { useLifetimeCosts } from '../lifetime';
 import { costText } from '../list/runs';
+import { CurrentProject, type InProject } from '../ProjectList';
 import { formPath } from '../submit/kinds';
 import { Keys } from './Keys';
 import { addressOf, serviceStates, target, withDetail, words, type Service } from './service';
@@ -66,6 +68,7 @@ const t = texts({
   started: ['Started', '启动时间'],
   failedTask: ['Last failed replica', '最近失败的副本'],
   noReplicas: ['It has no replicas', '当前没有副本'],
+  takenDown: ['The service is being taken down', '服务正在下线'],
 });
 
 const replicaStates = enumeration({
@@ -82,15 +85,17 @@ function listOf({ project }: Service): string {
 }
 
 function ScaledPrice({ service }: { service: Service }): ReactNode {
-  const replicas = Form.useWatch<number | null>('max_replicas') ?? service.spec.max_replicas;
+  const entered = Form.useWatch<Entered>('max_replicas');
+  const replicas = typeof entered === 'number' ? entered : undefined;
   const { headers, params } = target(service);
   const estimate = useQuery({
     queryKey: ['service-estimate', service.project, service.name, replicas],
     queryFn: () =>
       body(http.GET('/v1/services/{service}/estimate', { headers, params: { ...params, query: { replicas } } })),
+    enabled: replicas !== undefined,
     placeholderData: keepPreviousData,
   });
-  return <Estimate query={estimate} />;
+  return replicas !== undefined && <Estimate query={estimate} />;
 }
 
 function Actions({ service }: { service: Service }): ReactNode {
@@ -104,19 +109,16 @@ function Actions({ service }: { service: Service }): ReactNode {
         <Button onClick={() => void navigate(formPath('service', project, { service: name }))}>{common.edit}</Button>
       )}
       {can('submit', project) && (
-        <DialogButton<Schema['ScaleService'], unknown>
+        <DialogButton<Schema['ScaleService'], Stateful>
           label={t.scale}
           title={`${t.scale} ${name}`}
           description={t.scaleEffect}
           initialValues={{ min_replicas: spec.min_replicas, max_replicas: spec.max_replicas }}
+          done={reached(name, serviceStates.label)}
           onSubmit={(range) => http.POST('/v1/services/{service}/scale', { ...target(service), body: range })}
         >
-          <Form.Item name="min_replicas" label={t.min} rules={required()}>
-            <InputNumber min={0} max={REPLICAS_MAX} precision={0} />
-          </Form.Item>
-          <Form.Item name="max_replicas" label={t.max} rules={required()}>
-            <InputNumber min={0} max={REPLICAS_MAX} precision={0} />
-          </Form.Item>
+          <NumberField name="min_replicas" label={t.min} required max={REPLICAS_MAX} decimals={0} />
+          <NumberField name="max_replicas" label={t.max} required max={REPLICAS_MAX} decimals={0} />
           <ScaledPrice service={service} />
         </DialogButton>
       )}
@@ -125,6 +127,7 @@ function Actions({ service }: { service: Service }): ReactNode {
           label={t.restart}
           title={`${t.restart} ${name}`}
           description={t.restartEffect}
+          done={reached(name, serviceStates.label)}
           onSubmit={() => http.POST('/v1/services/{service}/restart', { ...target(service), body: {} })}
         />
       )}
@@ -133,6 +136,7 @@ function Actions({ service }: { service: Service }): ReactNode {
           label={t.rollback}
           title={`${t.rollback} ${name}`}
           description={t.rollbackEffect(version)}
+          done={reached(name, serviceStates.label)}
           onSubmit={() => http.POST('/v1/services/{service}/rollback', { ...target(service), body: { version } })}
         />
       )}
@@ -142,6 +146,7 @@ function Actions({ service }: { service: Service }): ReactNode {
           label={t.down}
           title={`${t.down} ${name}`}
           description={t.downEffect}
+          done={t.takenDown}
           onSubmit={() => http.DELETE('/v1/services/{service}', target(service)).then(() => navigate(listOf(service)))}
         />
       )}
@@ -225,13 +230,16 @@ function Details({ service }: { service: Service }): ReactNode {
   );
 }
 
-export default function ServicePage(): ReactNode {
+function LoadedService({ project }: InProject): ReactNode {
   const { name = '' } = useParams();
-  const [{ project = 'default' }] = useQueryParams();
   const service = useQuery({
     queryKey: ['service', project, name],
     queryFn: () => body(http.GET('/v1/services/{service}', target({ project, name }))),
     ...POLL,
   });
   return <Loaded query={service}>{(data) => <Details service={data} />}</Loaded>;
+}
+
+export default function ServicePage(): ReactNode {
+  return <CurrentProject>{(project) => <LoadedService project={project} />}</CurrentProject>;
 }

@@ -1,11 +1,15 @@
 /** The last step for a workspace or a service: its price, and the button that starts it. */
 
-import { App, Form, InputNumber } from 'antd';
+import { App } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, send, type Schema } from '@/api/client';
+import { refuseExisting } from '@/api/create';
 import { quoted, QuotedButton, type Quote, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
-import { required } from '@/ui/forms';
+import { NumberField } from '@/ui/NumberField';
+import { did } from '@/ui/outcomes';
+import { serviceStates, type Service } from '../services/service';
+import { workspaceStates } from '../workspaces/states';
 import { Warning } from './Cautions';
 import type { Draft } from './draft';
 
@@ -23,10 +27,7 @@ const t = texts({
   minutes: ['min', '分钟'],
   never: ['0 for never', '0 表示永不停止'],
   start: ['Start service', '启动服务'],
-  startEffect: [
-    'Its replicas are charged until it is taken down. If a service has this name already, it is replaced.',
-    '副本持续计费，直至服务下线。如已有同名服务，将被替换。',
-  ],
+  startEffect: ['Its replicas are charged until it is taken down.', '副本持续计费，直至服务下线。'],
   update: ['Update service', '更新服务'],
   updateEffect: [
     'If the change needs new replicas, they take over from the present ones once they are ready.',
@@ -59,13 +60,14 @@ function newWorkspace(draft: Draft, { gib, idle }: Home): Schema['NewWorkspace']
 }
 
 export function LaunchWorkspace({ draft, project, disabled, onStarted }: LaunchProps): ReactNode {
-  const ask = async (home: Home): Promise<Quoted<void>> => {
+  const ask = async (home: Home): Promise<Quoted<Schema['WorkspaceView']>> => {
     const request = { headers: { 'X-Project': project }, body: newWorkspace(draft, home) };
     const quote = await body(http.POST('/v1/workspaces:quote', request));
 
     return quoted(quote, async (query) => {
-      await http.POST('/v1/workspaces', { ...request, params: { query } });
+      const workspace = await body(http.POST('/v1/workspaces', { ...request, params: { query } }));
       onStarted(`/tasks/workspaces?${new URLSearchParams({ project })}`);
+      return workspace;
     });
   };
   return (
@@ -76,14 +78,11 @@ export function LaunchWorkspace({ draft, project, disabled, onStarted }: LaunchP
       confirm={t.create}
       button={{ type: 'primary', size: 'large', disabled }}
       initialValues={HOME}
+      done={({ name, state }) => did.reach(name, workspaceStates.label(state))}
       ask={ask}
     >
-      <Form.Item name="gib" label={t.size} rules={required()}>
-        <InputNumber min={0.001} suffix="GiB" />
-      </Form.Item>
-      <Form.Item name="idle" label={t.idle} extra={t.never} rules={required()}>
-        <InputNumber min={0} suffix={t.minutes} />
-      </Form.Item>
+      <NumberField name="gib" label={t.size} required min={0.001} suffix="GiB" />
+      <NumberField name="idle" label={t.idle} extra={t.never} required suffix={t.minutes} />
     </QuotedButton>
   );
 }
@@ -109,15 +108,31 @@ export function LaunchService({
   const isUpdate = name === edited;
   const verb = isUpdate ? t.update : t.start;
 
-  const start = async (query: { quote: string }): Promise<void> => {
+  const checkName = async (): Promise<void> => {
+    if (isUpdate) return;
+
+    const headers = { 'X-Project': project };
+    await refuseExisting(
+      name,
+      (query) => http.GET('/v1/services', { headers, params: { query } }),
+      (service) => service.name === name,
+    );
+  };
+  const start = async (query: { quote: string }): Promise<Service> => {
+    // A colleague may have taken the name while the price was shown.
+    await checkName();
+
     const path = `/services/${encodeURIComponent(name)}`;
     const route = `/v1${path}?${new URLSearchParams(query)}`;
-    const { warnings = [] } = await sendService<Schema['ServiceView']>('PUT', route, draft, project);
-    for (const text of warnings) notification.warning({ title: <Warning text={text} />, duration: 0 });
+    const service = await sendService<Service>('PUT', route, draft, project);
+    for (const text of service.warnings ?? []) notification.warning({ title: <Warning text={text} />, duration: 0 });
     onStarted(`/tasks${path}?${new URLSearchParams({ project })}`);
+    return service;
   };
-  const ask = async (): Promise<Quoted<void>> =>
-    quoted(await sendService<Quote>('POST', '/v1/services:quote', draft, project), start);
+  const ask = async (): Promise<Quoted<Service>> => {
+    await checkName();
+    return quoted(await sendService<Quote>('POST', '/v1/services:quote', draft, project), start);
+  };
 
   return (
     <QuotedButton
@@ -126,6 +141,7 @@ export function LaunchService({
       description={isUpdate ? t.updateEffect : t.startEffect}
       confirm={verb}
       button={{ type: 'primary', size: 'large', disabled }}
+      done={({ name, state }) => did.reach(name, serviceStates.label(state))}
       ask={ask}
     />
   );

@@ -8,9 +8,12 @@ import { useNames } from '@/features/resources/codes';
 import { offersOf, priceRange, startOf } from '@/features/resources/offers';
 import { labels, texts } from '@/i18n';
 import { milli as chipCount } from '@/ui/format';
+import { NumberInput } from '@/ui/NumberField';
+import { problemOf, type Entered } from '@/ui/numbers';
 import { useMembers, useRegions } from '../choices';
 import { Field, ListField, SelectField, TextField, useEditor, useTyped } from './fields';
 import type { Kind } from './kinds';
+import { withoutIndices } from './sweeps';
 
 const t = texts({
   perServer: ['For each server.', '每台服务器的申请量。'],
@@ -56,13 +59,10 @@ const t = texts({
     'Such as 0-3. Each run gets its index in $CAUSEWAY_ARRAY_INDEX.',
     '例如 0-3。每次运行可从 $CAUSEWAY_ARRAY_INDEX 读取序号。',
   ],
+  concurrency: ['Runs at a time', '同时运行数'],
   deadline: ['Deadline after submission', '提交后的完成期限'],
   priority: ['Priority, 0 to 100', '优先级（0 至 100）'],
   attempts: ['Attempts', '最多尝试次数'],
-  decimal: [
-    (digits: number) => `Enter a number with at most ${digits} decimals, such as 1.5.`,
-    (digits: number) => `请输入最多 ${digits} 位小数的数字，例如 1.5。`,
-  ],
   notify: ['Notify', '通知对象'],
   notifyHint: ['Mail addresses, or secrets with the URL of a chat robot.', '邮箱地址，或保存群机器人地址的密钥。'],
   budget: ['Budget', '预算'],
@@ -88,12 +88,6 @@ const capacityLabel = labels({
   auto: ['Spot where that is safe', '条件允许时使用抢占式'],
 });
 
-/** Reads `12.5` as 1250 if `decimals` is 2. Other text stays text, by a space at its end, for the node to refuse. */
-function scale(text: string, decimals: number): number | string {
-  const [, whole, fraction = ''] = /^\s*(\d{1,12})(?:\.(\d*))?\s*$/.exec(text) ?? [];
-  return whole && fraction.length <= decimals ? Number(whole + fraction.padEnd(decimals, '0')) : `${text.trim()} `;
-}
-
 /** A decimal that the document has as an integer of smaller units. */
 function DecimalField(props: {
   field: string;
@@ -104,29 +98,21 @@ function DecimalField(props: {
   stored: string;
   onChange: (value: number | string | undefined) => void;
 }): ReactNode {
-  const read = (typed: string): number | string | undefined =>
-    typed.trim() ? scale(typed, props.decimals) : undefined;
-  const show = (stored: string): string => (/^\d+$/.test(stored) ? `${Number(stored) / 10 ** props.decimals}` : stored);
-  const [text, setText] = useTyped(show(props.stored), (typed) => show(`${read(typed) ?? ''}`));
-  const type = (typed: string): void => {
-    setText(typed);
-    props.onChange(read(typed));
-  };
+  const rules = { scale: props.decimals };
+  const value = /^\d+$/.test(props.stored) ? Number(props.stored) : props.stored.trim() || null;
+  // Other text stays text, by a space at its end, for the node to refuse.
+  const change = (next: Entered): void => props.onChange(typeof next === 'string' ? `${next} ` : (next ?? undefined));
+
   return (
-    <Field
-      field={props.field}
-      label={props.label}
-      error={typeof read(text) === 'string' ? t.decimal(props.decimals) : undefined}
-    >
+    <Field field={props.field} label={props.label} error={problemOf(value, rules)}>
       {(control) => (
-        <Input
+        <NumberInput
           {...control}
-          inputMode="decimal"
-          autoComplete="off"
+          rules={rules}
           disabled={props.disabled}
           placeholder={props.placeholder}
-          value={text}
-          onChange={(event) => type(event.target.value)}
+          value={value}
+          onChange={change}
         />
       )}
     </Field>
@@ -282,11 +268,7 @@ function Sweep(): ReactNode {
   const [text, setText] = useTyped(stored, (typed) => linesOf(typed).join('\n'));
   const type = (typed: string): void => {
     setText(typed);
-    edit((before) => {
-      const changed = before.with(['sweep'], typed.trim() ? linesOf(typed) : undefined);
-      // A stored sweep has the indexes of its earlier values. The node derives new ones if there is no `array`.
-      return before.string(['array', 'concurrency']) ? changed : changed.with(['array'], undefined);
-    });
+    edit((before) => withoutIndices(before.with(['sweep'], typed.trim() ? linesOf(typed) : undefined)));
   };
   return (
     <Field field="sweep" label={t.sweep} hint={t.sweepHint}>
@@ -306,12 +288,16 @@ function Sweep(): ReactNode {
 }
 
 export function TaskLimits(): ReactNode {
-  const indexes = useEditor().draft.keys(['array']).length > 0 ? 'array.indices' : 'array';
+  const { draft } = useEditor();
+  // As in `array: 0-9%2`.
+  const isShort = draft.string(['array']) !== '';
+  const indexes = draft.keys(['array']).length > 0 ? 'array.indices' : 'array';
   return (
     <>
       <Sweep />
       <div className="task-fields">
         <TextField field={indexes} label={t.array} placeholder={t.none} hint={t.arrayHint} />
+        {!isShort && <TextField numeric field="array.concurrency" label={t.concurrency} placeholder={t.automatic} />}
         <TextField field="start" label={t.start} placeholder="now" hint={t.startHint} />
         <TextField numeric field="deadline" label={t.deadline} placeholder={t.none} />
         <TextField numeric field="retry.max_attempts" label={t.attempts} placeholder="3" />
