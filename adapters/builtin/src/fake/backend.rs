@@ -111,7 +111,8 @@ impl Backend for FakeBackend {
         adapter.script_all(config.script);
         adapter.set_down(config.down);
         if config.checkpoints {
-            adapter.set_job_features(JobFeatures::CHECKPOINTS);
+            // A checkpoint is restored as a folder.
+            adapter.set_job_features(JobFeatures::CHECKPOINTS.with(JobFeatures::FOLDERS));
         }
         Ok(Arc::new(adapter))
     }
