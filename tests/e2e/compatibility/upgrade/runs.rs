@@ -13,7 +13,7 @@ use e2e::ring::{
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Shortens every wait for a silent member, and how long a frozen run is kept. It also bounds a planned stop.
 const OUTAGE_MS: u64 = 15_000;
@@ -126,8 +126,12 @@ impl Federation {
     }
 
     async fn upgrade(&mut self, at: usize) {
+        let began = Instant::now();
         self.ring.nodes[at].stop().await.unwrap();
         start_upgraded(&mut self.ring, at).await;
+
+        // A restart that outlasts the planned stop freezes the region's runs, with or without an upgrade.
+        println!("r{at} was out for {:.1?} of its planned stop of {OUTAGE_MS} ms", began.elapsed());
     }
 
     async fn assert_ran_once_without_a_pause(&self, id: &str) {
