@@ -408,6 +408,19 @@ async fn warn_of_lost_datasets(context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Refuses a `--data-dir` that is not the folder from which the configuration would start the node.
+fn check_data_dir(selected: &Path, configured: &Path) -> Result<(), CliError> {
+    if std::path::absolute(selected)? == std::path::absolute(configured)? {
+        return Ok(());
+    }
+
+    let selected = selected.display();
+    Err(CliError::Usage {
+        message: format!("--data-dir is {selected}, but the configuration's data.dir is {}", configured.display()),
+        hint: Some(format!("to restore to {selected}, pass --set data.dir={selected}; otherwise leave out --data-dir")),
+    })
+}
+
 /// Restores a backup, or only verifies it.
 pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliError> {
     let file = arguments.file.as_ref().ok_or_else(|| CliError::usage("name the backup to restore"))?;
@@ -433,11 +446,8 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
     }
     let source = from_backup.as_ref().map_or(config_file.as_path(), |partial| partial.path());
     let config = node_config::load(Some(source), &arguments.set)?.config;
-    if context.selected_data_dir().is_some_and(|selected| selected != config.data.dir) {
-        context.output.say(format!(
-            "warning: --data-dir is ignored, and the restore goes to {}; name another folder with --set data.dir=DIR",
-            config.data.dir.display()
-        ));
+    if let Some(selected) = context.selected_data_dir() {
+        check_data_dir(selected, &config.data.dir)?;
     }
 
     let options =

@@ -222,8 +222,17 @@ async fn a_lone_founder_is_restored_and_never_founds_a_second_registry() {
     let elsewhere = file.with_extension("elsewhere");
     let moved = format!("data.dir={}", text(&elsewhere));
     let other_config = file.with_extension("toml");
-    let said = succeed(&ring, 0, &["restore", text(&file), "--config", text(&other_config), "--set", &moved]);
-    assert!(said.contains("--set are not saved") && elsewhere.join("membership.json").exists(), "{said}");
+    let restore_elsewhere = |options: &[&str]| {
+        let arguments = [&["restore", text(&file), "--config", text(&other_config)], options].concat();
+        let output = e2e::ring::causeway(&elsewhere, &arguments).unwrap();
+        (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+    };
+    let (exit, said) = restore_elsewhere(&[]);
+    assert!(exit == 2 && said.contains(&format!("--set {moved}")), "{said}");
+    assert!(!data_dir.exists() && !elsewhere.exists() && !other_config.exists());
+
+    let (exit, said) = restore_elsewhere(&["--set", &moved]);
+    assert!(exit == 0 && said.contains("--set are not saved") && elsewhere.join("membership.json").exists(), "{said}");
 
     assert!(restore(&ring, 0, &file).contains("registry recover"));
     assert_eq!(std::fs::read(&config).unwrap(), original);

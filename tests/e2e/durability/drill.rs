@@ -1,6 +1,7 @@
 //! `causeway restore --drill`, on the machine of the node that made the backup.
 
 use super::backup::{back_up, restore};
+use crate::federation::rotation::rotate;
 use e2e::ring::{Ring, RingOptions, causeway, command, files_below};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -98,4 +99,17 @@ async fn a_drill_reads_the_engine_changes_nothing_and_names_what_is_lost() {
     std::fs::remove_dir_all(&data_dir).unwrap();
     assert!(restore(&ring, 0, &file).contains("causeway storage claim"));
     assert!(data_dir.join("artifacts/restored").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_with_retired_keys_fails_its_drill() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let file = back_up(&ring, 0, &[]);
+    assert_eq!(drill(&ring, &file).0, 0);
+
+    rotate(&ring, 0, &[]).await;
+    let (exit, report, messages) = drill(&ring, &file);
+    assert!(exit == 1 && messages.contains("keys were retired"), "{report} {messages}");
+
+    assert_eq!(drill(&ring, &back_up(&ring, 0, &[])).0, 0);
 }

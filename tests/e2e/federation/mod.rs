@@ -12,5 +12,5 @@ mod registry;
 mod relaying;
 mod releases;
 mod ring;
-mod rotation;
+pub(crate) mod rotation;
 mod setup;

@@ -21,7 +21,7 @@ async fn has_rotated(ring: &Ring, at: usize, old: &Value) {
     }
 }
 
-async fn rotate(ring: &Ring, at: usize, options: &[&str]) {
+pub(crate) async fn rotate(ring: &Ring, at: usize, options: &[&str]) {
     let old = signing_key(ring, at).await;
     run(ring, at, &[&["member", "rotate-keys", "--yes"], options].concat());
     has_rotated(ring, at, &old).await;

@@ -21,6 +21,7 @@ use node_cli::exit::{CliError, Exit};
 use node_cli::output::bytes;
 use node_config::Config;
 use report::Report;
+use state::NodeKeys;
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -150,6 +151,8 @@ fn drill(
     let backup_bytes = if is_standard_stream(file) { 0 } else { file.metadata()?.len() };
     check_scratch(scratch, backup.manifest.store_bytes.unwrap_or(backup_bytes), &config)?;
 
+    let live_keys = NodeKeys::load(&config).ok();
+
     // From here on, the configuration names none of the live node's files. The vault's default place is the data folder.
     config.data.dir = scratch.join("data");
     config.adapters.host.vault = PathBuf::new();
@@ -163,6 +166,11 @@ fn drill(
 
     progress.proceed()?;
     let copy = state::load(&config, &mut report).context("a node would not start from this backup")?;
+    if live_keys.is_some_and(|live| live.replace(&copy.keys)) {
+        let problem = "the backup's keys were retired by a rotation, so the other members would refuse the restored node: \
+                       take a new backup";
+        report.problems.push(problem.to_owned());
+    }
     files::check(&config, &copy, &contents.copied_datasets, progress, &mut report)?;
 
     report.problems.extend(copy.records.damaged_rows().into_iter().map(|row| row.cause));
