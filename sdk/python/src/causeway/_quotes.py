@@ -64,7 +64,10 @@ def check_residency(connection: Connection, task: Json) -> None:
         connection.call("POST", "/v1/tasks:estimate", json=task)
     except ApiError as error:
         fields = {wrong["field"] for wrong in error.problem.get("field_errors", [])}
-        is_excluded = error.reason == "residency_violated" or fields & {"placement.residency", "placement.classification"}
+        is_excluded = error.reason == "residency_violated" or fields & {
+            "placement.residency",
+            "placement.classification",
+        }
         # The request itself reports any other refusal.
         if is_excluded or error.status >= 500 or error.status in (408, 429):
             raise
