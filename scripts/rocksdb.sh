@@ -52,7 +52,7 @@ compile() {
   rm -f "$settings"
   env -u ROCKSDB_LIB_DIR cargo build --locked --release --package librocksdb-sys --target-dir "$staging/target"
   mkdir "$staging/compiled"
-  cp "$staging"/target/release/build/librocksdb-sys-*/out/librocksdb.a "$staging/compiled"
+  cp "$staging"/target/release/build/librocksdb-sys/*/out/librocksdb.a "$staging/compiled"
   mv -T "$staging/compiled" "$compiled"
 }
 

@@ -9,8 +9,8 @@ set -euo pipefail
 
 # Writing an incremental cache adds a fifth to a crate's time, and most crates are never edited. So a crate gets its cache
 # when it is compiled again, which the dependency file of its first build shows.
-[[ " $* " =~ " --crate-name "([^ ]+)" ".*" extra-filename="([^ ]+) ]] || exec "$@"
-if [[ ! -e $CARGO_TARGET_DIR/debug/deps/${BASH_REMATCH[1]}${BASH_REMATCH[2]}.d ]]; then
+[[ " $* " =~ " --out-dir "([^ ]+) ]] || exec "$@"
+if ! compgen -G "${BASH_REMATCH[1]}/*.d" >/dev/null; then
   arguments=()
   for argument in "$@"; do
     # The option's `-C` is already in the list.

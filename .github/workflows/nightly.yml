@@ -14,7 +14,7 @@ permissions:
   contents: read
 
 env:
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
   CAUSEWAY_ADVISORIES: required
   # The simulator uses 2,000 consecutive seeds, so the runs are 10,000 apart.
   SEED: ${{ inputs.seed || format('{0}0000', github.run_number) }}

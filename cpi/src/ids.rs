@@ -129,23 +129,28 @@ macro_rules! id_128 {
 
 id_128!(
     /// A task. 128 bits; the first 48 are the submission time in ms, so that ids sort by age (the layout of ULID).
-    TaskId, "task id"
+    TaskId,
+    "task id"
 );
 id_128!(
     /// A provider's offer for one task under one fence.
-    OfferId, "offer id"
+    OfferId,
+    "offer id"
 );
 id_128!(
     /// A provider's lease on capacity, from `Accepted` until the run ended or the lease lapsed.
-    LeaseId, "lease id"
+    LeaseId,
+    "lease id"
 );
 id_128!(
     /// A plan: offers collected for a task that has not been submitted yet.
-    PlanId, "plan id"
+    PlanId,
+    "plan id"
 );
 id_128!(
     /// The stable key of an identifier: the first 128 bits of SHA-256 over its identity projection.
-    StableKey, "stable key"
+    StableKey,
+    "stable key"
 );
 
 /// The name of a region: lower-case letters, digits and hyphens, 1 to 32 characters, first a letter.

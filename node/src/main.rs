@@ -27,11 +27,7 @@ fn main() -> ExitCode {
             None => ExitCode::from(2),
         };
     }
-    // Two crypto providers are in the tree; the first call decides which one rustls uses.
-    if rustls::crypto::ring::default_provider().install_default().is_err() {
-        eprintln!("error: a crypto provider was installed before main");
-        return ExitCode::FAILURE;
-    }
+    adapter_dial::tls::install_provider();
 
     #[cfg(test_build)]
     flaw::inject_if_named(Path::new(&program));

@@ -21,7 +21,7 @@ class Need(NamedTuple):
     stages: str = ""
 
 
-NEW_NODE = """node -e 'process.exit(+(process.versions.node.localeCompare("20.19", "en", { numeric: true }) < 0))'"""
+NEW_NODE = """node -e 'process.exit(+(process.versions.node.localeCompare("26", "en", { numeric: true }) < 0))'"""
 NEEDS = [
     Need(
         "root, with the right to mount and to create networks",
@@ -46,7 +46,7 @@ NEEDS = [
         stages="marathon",
     ),
     Need(
-        "Node.js 20.19 and npm",
+        "Node.js 26 and npm",
         f'{NEW_NODE} && scripts/npm.sh "$CARGO_TARGET_DIR/tmp"',
         "signin::sso::",
         "browser",

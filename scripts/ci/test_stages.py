@@ -35,7 +35,7 @@ class Stages(unittest.TestCase):
 
     def test_a_missing_tool_leaves_tests_out_except_in_ci(self):
         record = self.folder / "missing"
-        record.write_text("Node.js 20.19 and npm\n")
+        record.write_text("Node.js 26 and npm\n")
 
         self.assertEqual(self.script("needs.py", "filter", record).stdout, "all() - test(signin::sso::)\n")
         self.assertEqual(self.script("needs.py", "left-out", record, "browser").returncode, 0)

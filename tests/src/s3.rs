@@ -55,7 +55,7 @@ impl S3Server {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
 
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).build()?;
         Ok(Self { process: command.spawn()?, command, ports, http, folder })
     }

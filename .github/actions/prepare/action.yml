@@ -9,7 +9,7 @@ runs:
     - uses: mamba-org/setup-micromamba@v2
     - uses: actions/setup-node@v4
       with:
-        node-version: 22
+        node-version: 26
     - shell: bash
       run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
     - name: Free disk space for the build

@@ -94,7 +94,7 @@ impl Dialler {
         // The matcher applies `*` only to names, but curl applies it to IP addresses too.
         let exceptions =
             exceptions.map(|hosts| if hosts.trim() == "*" { "*,0.0.0.0/0,::/0".to_owned() } else { hosts });
-        let exceptions = exceptions.map(|hosts| Matcher::builder().all("http://proxy").no(hosts).build());
+        let exceptions = exceptions.map(|hosts| Matcher::builder().all("http://proxy").no(hosts).build_lossy());
 
         Self { proxy, exceptions, ..Self::default() }
     }

@@ -9,6 +9,7 @@ mod dialler;
 mod proxy;
 #[cfg(test)]
 mod tests;
+pub mod tls;
 
 pub use dialler::{Connection, DialError, Dialler, EXCEPTION_VARIABLES, PROXY_VARIABLES};
 pub use proxy::{InvalidProxy, Proxy, ProxyError};

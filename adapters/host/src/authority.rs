@@ -308,7 +308,7 @@ impl Authority {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         holds(&mut params, now(), now() + AUTHORITY_LASTS_S);
         let cert = params.signed_by(&key, &self.issuer)?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(adapter_dial::tls::provider());
         let mut roots = RootCertStore::empty();
         roots.add(self.cert.clone()).map_err(|error| wrong(&error))?;
         let inner = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))

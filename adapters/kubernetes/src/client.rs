@@ -74,7 +74,7 @@ impl Connection {
     /// Sends no request. Fails, naming the config field, if `access` is invalid.
     pub async fn new(access: &ClusterAccess, source: CredentialSource) -> Result<Self, AdapterError> {
         // Two crypto providers may be linked; the first call in a process selects the one that rustls uses.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let mut config = client_config(access).await?;
         config.connect_timeout = Some(REQUEST_TIMEOUT);
         let header = Arc::default();

@@ -96,7 +96,7 @@ impl Certificate {
         self: Arc<Self>,
         listener: TcpListener,
     ) -> Result<impl Stream<Item = io::Result<TlsStream<TcpStream>>> + Send, GatewayError> {
-        let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(adapter_dial::tls::provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| GatewayError::Tls { why: error.to_string() })?
             .with_no_client_auth()
@@ -121,7 +121,7 @@ impl ActiveCertificate {
     fn new(files: &GatewayTls, [cert, key, ca]: &[Vec<u8>; 3]) -> Result<Self, GatewayError> {
         let chain = certificates(&files.cert, cert)?;
         let secret = PrivateKeyDer::from_pem_slice(key).map_err(|error| wrong(&files.key, &error))?;
-        let key = CertifiedKey::from_der(chain, secret, &rustls::crypto::ring::default_provider())
+        let key = CertifiedKey::from_der(chain, secret, &adapter_dial::tls::provider())
             .map_err(|error| wrong(&files.key, &error))?;
         certificates(&files.ca, ca)?;
         let ca_pem = String::from_utf8(ca.clone()).map_err(|error| wrong(&files.ca, &error))?;

@@ -39,7 +39,7 @@ pub use adapter_contract::run_key::{key_of, name_of};
 pub use config::{GatewayConfig, GatewayError, GatewayTls};
 pub use gateway::RunnerGateway;
 
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
 pub use adapter_protocol::run as proto;
@@ -72,7 +72,7 @@ fn is_token(secret: &[u8], name: &str, given: &str) -> bool {
 /// Installs `ring` as the default rustls provider, since a build may contain two. The first installation in a process
 /// wins.
 pub fn choose_crypto() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
 }
 
 #[cfg(test)]

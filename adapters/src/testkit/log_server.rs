@@ -33,7 +33,7 @@ fn invalid(error: impl std::fmt::Display) -> io::Error {
 }
 
 fn acceptor(files: &Certificates) -> io::Result<TlsAcceptor> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(adapter_dial::tls::provider());
     let read = |path: &Path| -> io::Result<Vec<CertificateDer<'static>>> {
         CertificateDer::pem_file_iter(path).map_err(invalid)?.collect::<Result<_, _>>().map_err(invalid)
     };

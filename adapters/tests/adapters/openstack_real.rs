@@ -153,7 +153,7 @@ struct Cloud {
 impl Cloud {
     async fn sign_in() -> Self {
         // Two rustls crypto providers may be linked.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let credential: Value =
             serde_json::from_slice(&std::fs::read(given("CAUSEWAY_OPENSTACK_CREDENTIAL")).unwrap()).unwrap();
         let client = reqwest::Client::builder().no_proxy().build().unwrap();

@@ -112,7 +112,7 @@ fn machine_of(key: RunKey) -> String {
 
 /// Changes a machine directly, bypassing the plugin, as user `alice`. See `scripts/backends/vmware/staging.go`.
 async fn stage(what: &str, machine: String) -> String {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     let authority = std::fs::read(PathBuf::from(given("CAUSEWAY_VMWARE_STATE")).join("ca.pem")).unwrap();
     let trusted = reqwest::Certificate::from_pem_bundle(&authority).unwrap();
     let client = reqwest::Client::builder().no_proxy().tls_certs_only(trusted).build().unwrap();

@@ -31,7 +31,7 @@ use consensus_registry::freshness::beacon::Beacon;
 use consensus_registry::freshness::moment::Moment;
 use cpi::ids::{ContentDigest, MemberId};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::AppendError;
 use openraft::storage::Snapshot;
 use openraft::{EntryPayload, ServerState};
 use std::sync::PoisonError;
@@ -328,9 +328,9 @@ impl RegistryHandle {
         self.verify_ahead(&request);
         let taken = self.inner.raft().append_entries(request).await.map_err(|error| error.to_string())?;
         match taken {
-            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {}
-            AppendEntriesResponse::Conflict => return Ok(Pulled::Purged),
-            AppendEntriesResponse::HigherVote(_) => return Ok(Pulled::Elsewhere("the source follows a former leader")),
+            Ok(_) => {}
+            Err(AppendError::Conflict { .. }) => return Ok(Pulled::Purged),
+            Err(AppendError::HigherVote(_)) => return Ok(Pulled::Elsewhere("the source follows a former leader")),
         }
         // Wait for the entries to be applied, because the next pull starts at the applied index.
         let mut applied = self.inner.shared.applied.subscribe();

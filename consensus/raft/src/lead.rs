@@ -83,7 +83,7 @@ impl RegistryHandle {
         }
 
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
-        let learners: BTreeSet<u64> = membership.learner_ids().collect();
+        let learners: BTreeSet<u64> = membership.non_write_voter_ids().collect();
         let wanted = self.candidates(&reader, &metrics, &voters, uptimes);
 
         // Raft lets a leader that has become a learner go on leading.

@@ -4,22 +4,21 @@
 use crate::pace::Pace;
 use crate::pipeline::pipeline;
 use crate::transport::{RaftClass, RaftTransport, TransportError};
-use crate::types::{Peer, SnapshotMeta, Types, Vote};
+use crate::types::{LogId, Peer, Snapshot, SnapshotMeta, Types, Vote};
 use crate::wire::{PeerRequest, PeerResponse};
 use crate::{snapshots, wire};
 use consensus_store::{Checkpoint, StateDb};
 use cpi::ids::MemberId;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt as _};
+use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
-use openraft::storage::Snapshot;
-use openraft::{OptionalSend, alias};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -94,6 +93,20 @@ impl Client {
         }
     }
 
+    async fn append(
+        &self,
+        request: AppendEntriesRequest<Types>,
+        deadline: Duration,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let prev = request.prev_log_id;
+        let last = last_log_id(&request);
+
+        match self.ask(self.class, &wire::append_rpc(self.raft_id, request), deadline).await? {
+            PeerResponse::Append(append) => append.into_result(prev, last).ok_or_else(unexpected),
+            _ => Err(unexpected()),
+        }
+    }
+
     async fn ask_vote(&self, request: PeerRequest, option: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
         match self.ask(RaftClass::Control, &request, option.hard_ttl()).await? {
             PeerResponse::Vote { vote, granted, last } => Ok(wire::vote_response(vote, granted, last)),
@@ -103,7 +116,11 @@ impl Client {
 }
 
 /// The result of opening a stream of append responses.
-type Opened<'s> = Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>;
+type Opened<'s> = Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>;
+
+fn last_log_id(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
+}
 
 fn unexpected() -> RPCError<Types> {
     RPCError::Network(NetworkError::from_string("unexpected response type"))
@@ -116,12 +133,8 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let request = wire::append_rpc(self.raft_id, rpc);
-        match self.ask(self.class, &request, option.hard_ttl()).await? {
-            PeerResponse::Append(append) => Ok(append.into()),
-            _ => Err(unexpected()),
-        }
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        self.append(rpc, option.hard_ttl()).await
     }
 
     fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Opened<'s>>
@@ -132,14 +145,11 @@ impl RaftNetworkV2<Types> for Client {
         let deadline = option.hard_ttl() * APPEND_TIMEOUT_HEARTBEATS;
         let responses = pipeline(input, Arc::clone(&self.pace), move |request, transfer_time| {
             let client = client.clone();
-            let prev = request.prev_log_id;
-            let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-            let request = wire::append_rpc(client.raft_id, request);
+            let last = last_log_id(&request);
             async move {
-                match client.ask(client.class, &request, deadline + transfer_time).await? {
-                    PeerResponse::Append(append) => Ok((AppendEntriesResponse::from(append), prev, last)),
-                    _ => Err(unexpected()),
-                }
+                let result = client.append(request, deadline + transfer_time).await?;
+                let is_whole = result == Ok(last);
+                Ok((result, is_whole))
             }
         })
         .boxed();
@@ -147,15 +157,7 @@ impl RaftNetworkV2<Types> for Client {
         let until_one_fails = stream::unfold(Some(responses), |responses| async move {
             let mut responses = responses?;
             match responses.next().await? {
-                Ok((response, prev, last)) => {
-                    let whole = match &response {
-                        AppendEntriesResponse::PartialSuccess(taken) => *taken == last,
-                        _ => true,
-                    };
-                    let result = response.into_stream_result(prev, last);
-                    let go_on = whole && result.is_ok();
-                    Some((Ok(result), go_on.then_some(responses)))
-                }
+                Ok((result, is_whole)) => Some((Ok(result), is_whole.then_some(responses))),
                 Err(error) => Some((Err(error), None)),
             }
         });
@@ -193,7 +195,7 @@ impl RaftNetworkV2<Types> for Client {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<alias::CommittedLeaderIdOf<Types>, u64, Peer, Checkpoint>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {

@@ -6,6 +6,7 @@ use crate::state_machine::Raft;
 use crate::types::{Outcome, Proposal};
 use futures::StreamExt as _;
 use openraft::errors::ClientWriteError;
+use openraft::raft::WriteOption;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -90,7 +91,7 @@ async fn run(raft: Raft, mut queue: mpsc::Receiver<(Proposal, oneshot::Sender<Wr
         let raft = raft.clone();
         in_flight.spawn(async move {
             let count = proposals.len();
-            if let Ok(written) = raft.client_write_many(proposals).await {
+            if let Ok(written) = raft.client_write_many(proposals, WriteOption::default()).await {
                 // The stream ends early if Raft stops, and panics if it is polled after its end.
                 let mut written = written.fuse();
                 for reply in replies {

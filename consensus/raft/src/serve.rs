@@ -16,6 +16,7 @@ use consensus_registry::{Entry, EntryBody};
 use cpi::ids::MemberId;
 use futures::future::BoxFuture;
 use openraft::EntryPayload;
+use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, ReadPolicy};
 use openraft::storage::Snapshot;
 use std::sync::Arc;
@@ -58,7 +59,8 @@ impl RegistryHandle {
                 Ok(PeerResponse::Append(response.into()))
             }
             PeerRequest::Vote { vote, last, transfer, pre, .. } => {
-                let request = wire::vote_request(vote, last, transfer);
+                let own = raft.metrics().borrow_watched().vote;
+                let request = wire::vote_request(vote, last, transfer, own);
                 let response = if pre { raft.pre_vote(request).await } else { raft.vote(request).await };
                 Ok(wire::vote_reply(&response.map_err(|error| text(&error))?))
             }

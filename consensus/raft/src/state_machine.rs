@@ -2,7 +2,7 @@
 
 use crate::log_store::bytes_of;
 use crate::status::RefusalWatch;
-use crate::types::{LogId, Outcome, SnapshotMeta, StoredMembership, Types};
+use crate::types::{LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, Types};
 use crate::wire;
 use crate::wire::WireProgress;
 use consensus_base::envelope::Federation;
@@ -10,7 +10,7 @@ use consensus_registry::kv::{KvRead, KvWrite as _, Overlay};
 use consensus_registry::{Entry, RegistryState, Response, Summary, keys};
 use consensus_store::{Checkpoint, StateDb};
 use futures::{Stream, TryStreamExt as _};
-use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -219,9 +219,7 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> Result<Option<Snapshot<CommittedLeader, u64, crate::types::Peer, Checkpoint>>, io::Error> {
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         loop {
             let Some(checkpoint) = self.state.checkpoints()?.pop() else { return Ok(None) };
             match describe(checkpoint.clone()) {
@@ -234,9 +232,7 @@ impl RaftStateMachine<Types> for StateMachine {
 }
 
 /// The committed leader id of [`Types`].
-type CommittedLeader = openraft::alias::CommittedLeaderIdOf<Types>;
-
-fn describe(checkpoint: Checkpoint) -> io::Result<Snapshot<CommittedLeader, u64, crate::types::Peer, Checkpoint>> {
+fn describe(checkpoint: Checkpoint) -> io::Result<Snapshot> {
     let (last_log_id, last_membership) = progress(&checkpoint.read()?)?;
     Ok(Snapshot { meta: SnapshotMeta { last_log_id, last_membership }, snapshot: checkpoint })
 }
@@ -255,9 +251,7 @@ pub struct Builder {
 impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = Checkpoint;
 
-    async fn build_snapshot(
-        &mut self,
-    ) -> Result<Snapshot<CommittedLeader, u64, crate::types::Peer, Checkpoint>, io::Error> {
+    async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let state = self.state.clone();
         let checkpoint = tokio::task::spawn_blocking(move || snapshot_now(&state));
         describe(checkpoint.await.map_err(io::Error::other)??)

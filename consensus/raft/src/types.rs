@@ -47,4 +47,5 @@ pub type LogId = openraft::alias::LogIdOf<Types>;
 pub type Vote = openraft::alias::VoteOf<Types>;
 pub type Entry = openraft::alias::EntryOf<Types>;
 pub type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
+pub type Snapshot = openraft::alias::SnapshotOf<Types, consensus_store::Checkpoint>;
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;

@@ -7,7 +7,9 @@ use consensus_base::codec;
 use consensus_base::codec::CodecError;
 use openraft::EntryPayload;
 use openraft::Membership;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -323,25 +325,25 @@ pub enum WireAppend {
     HigherVote(WireVote),
 }
 
-impl From<AppendEntriesResponse<Types>> for WireAppend {
-    fn from(response: AppendEntriesResponse<Types>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(id) => Self::Partial(id.map(Into::into)),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote.into()),
+impl From<AppendResult<Types>> for WireAppend {
+    fn from(result: AppendResult<Types>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { log_id: _, hint: _ }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
         }
     }
 }
 
-impl From<WireAppend> for AppendEntriesResponse<Types> {
-    fn from(wire: WireAppend) -> Self {
-        match wire {
-            WireAppend::Success => Self::Success,
-            WireAppend::Partial(id) => Self::PartialSuccess(id.map(Into::into)),
-            WireAppend::Conflict => Self::Conflict,
-            WireAppend::HigherVote(vote) => Self::HigherVote(vote.into()),
-        }
+impl WireAppend {
+    /// The result of a request whose entries follow `prev` and end at `last`. `None` if no replica can respond so to it.
+    pub fn into_result(self, prev: Option<LogId>, last: Option<LogId>) -> Option<AppendResult<Types>> {
+        Some(match self {
+            Self::Success => Ok(last),
+            Self::Partial(id) => Ok(Some(id.map(LogId::from)).filter(|id| (prev..=last).contains(id))?),
+            Self::Conflict => Err(AppendError::Conflict { log_id: prev?, hint: None }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
+        })
     }
 }
 
@@ -374,14 +376,17 @@ pub fn vote_rpc(to: u64, request: &VoteRequest<Types>, pre: bool) -> PeerRequest
         to,
         vote: request.vote.into(),
         last: request.last_log_id.map(Into::into),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
         pre,
     }
 }
 
-pub fn vote_request(vote: WireVote, last: Option<WireLogId>, transfer: bool) -> VoteRequest<Types> {
-    let mut request = VoteRequest::new(vote.into(), last.map(Into::into));
-    request.leadership_transfer = transfer;
+/// The request as a voter whose vote is `own` reads it. A transfer's target campaigns in the term after that of the leader
+/// who sent it, so a transfer ends only that leader's lease.
+pub fn vote_request(vote: WireVote, last: Option<WireLogId>, transfer: bool, own: Vote) -> VoteRequest<Types> {
+    let mut request = VoteRequest::<Types>::new(vote.into(), last.map(Into::into));
+    let is_next_term = own.leader_id.term.checked_add(1) == Some(request.vote.leader_id.term);
+    request.leadership_transfer_from = (transfer && is_next_term).then_some(own);
     request
 }
 
@@ -408,4 +413,30 @@ pub fn transfer_rpc(to: u64, request: &TransferLeaderRequest<Types>) -> PeerRequ
 
 pub fn transfer_request(vote: WireVote, successor: u64, last: Option<WireLogId>) -> TransferLeaderRequest<Types> {
     TransferLeaderRequest::new(vote.into(), successor, last.map(Into::into))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_ends_only_the_lease_of_the_leader_of_the_term_before() {
+        let leader = Vote::new_committed(4, 1);
+        let authority = |term, transfer| vote_request(WireVote(term, 2, false), None, transfer, leader);
+
+        assert_eq!(authority(5, true).leadership_transfer_from, Some(leader));
+        for (term, transfer) in [(5, false), (4, true), (6, true)] {
+            assert_eq!(authority(term, transfer).leadership_transfer_from, None, "{term} {transfer}");
+        }
+    }
+
+    #[test]
+    fn a_response_that_does_not_fit_its_append_is_refused() {
+        let id = |index| Some(LogId::new_term_index(1, index));
+        let partial = |index| WireAppend::Partial(Some(WireLogId(1, index))).into_result(id(3), id(6));
+
+        assert_eq!(WireAppend::Success.into_result(id(3), id(6)), Some(Ok(id(6))));
+        assert_eq!([partial(2), partial(4), partial(7)], [None, Some(Ok(id(4))), None]);
+        assert_eq!(WireAppend::Conflict.into_result(None, id(6)), None);
+    }
 }

@@ -273,7 +273,7 @@ pub(super) fn tally<'a>(
         }
         // A member cannot vote on its own enterprise codes or location, unless it is the only counted member.
         Proposal::Enterprises { member, .. } | Proposal::Location { member, .. } => {
-            Some(*member).filter(|_| electorate.size() > 1)
+            (electorate.size() > 1).then_some(*member)
         }
         Proposal::Policy { .. } | Proposal::Recover { .. } => None,
     };

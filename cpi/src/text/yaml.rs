@@ -34,17 +34,19 @@ impl Builder<'_> {
         let (event, span) = next.map_err(|error| explain(&error, self.text))?;
         let at = position(&span.start);
         let (content, anchor) = match event {
-            Event::SequenceStart(..) | Event::MappingStart(..) if depth > DEPTH_MAX => return Err(too_deep(at)),
-            Event::Scalar(text, style, anchor, tag) => (scalar(text.into_owned(), style, tag.as_deref()), anchor),
-            Event::SequenceStart(_, anchor, _) => {
+            Event::SequenceStart { .. } | Event::MappingStart { .. } if depth > DEPTH_MAX => return Err(too_deep(at)),
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                (scalar(value.into_owned(), style, tag.as_deref()), anchor_id)
+            }
+            Event::SequenceStart { anchor_id, .. } => {
                 let mut items = Vec::new();
                 while let Some(item) = self.node(depth + 1)? {
                     items.push(item);
                 }
-                (Content::List(items), anchor)
+                (Content::List(items), anchor_id)
             }
-            Event::MappingStart(_, anchor, _) => (Content::Map(self.entries(depth + 1)?), anchor),
-            Event::Alias(anchor) => return self.expand(anchor, at, depth).map(Some),
+            Event::MappingStart { anchor_id, .. } => (Content::Map(self.entries(depth + 1)?), anchor_id),
+            Event::Alias { anchor_id, .. } => return self.expand(anchor_id, at, depth).map(Some),
             _ => return Ok(None),
         };
         let node = Node { at, content };
@@ -109,7 +111,7 @@ fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Content {
         None if text.is_empty() && tag.is_some() => {
             Content::Scalar { text: tag.map_or("", Tag::suffix).replace('!', ""), is_plain: false }
         }
-        _ => Content::Scalar { text, is_plain: style == ScalarStyle::Plain },
+        _ => Content::Scalar { text, is_plain: matches!(style, ScalarStyle::Plain { .. }) },
     }
 }
 

@@ -158,7 +158,7 @@ async fn reclaim_transport_key(witness: Witness) -> std::convert::Infallible {
     loop {
         tokio::time::sleep(2 * ANNOUNCE_PAUSE).await;
         match witness.reclaim().await {
-            Ok(()) => return std::future::pending().await,
+            Ok(()) => std::future::pending().await,
             Err(error) => tracing::debug!(%error, "failed to reclaim the region from its former nodes"),
         }
     }

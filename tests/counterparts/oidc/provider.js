@@ -9,8 +9,6 @@ import { text } from 'node:stream/consumers';
 import { URL, URLSearchParams } from 'node:url';
 import Provider from 'oidc-provider';
 
-if (!URL.parse) throw new Error(`oidc-provider needs Node.js 20.18 or later, and this is ${process.version}`);
-
 const { ACCOUNTS, AUTH_METHOD, CLIENT_SECRET, REDIRECT_URI } = process.env;
 
 // The rules of other providers that oidc-provider does not have. Returns an error and its description.

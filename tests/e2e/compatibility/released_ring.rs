@@ -167,7 +167,7 @@ impl ReleasedRing {
 
     pub fn fetch_as(&self, key_file: &str, at: usize, path: &str) -> Option<String> {
         let key = std::fs::read_to_string(self.folder.path().join(key_file)).unwrap();
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let request = async {
             let client = reqwest::Client::builder().no_proxy().build().unwrap();
             let response = client

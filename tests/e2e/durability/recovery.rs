@@ -159,9 +159,9 @@ async fn a_snapshot_is_restored_into_a_stopped_node_with_and_without_live_peers(
     voters(&ring, 0, 3).await.expect("it votes again");
 
     // All replicas are lost. One node restores the snapshot and recovers from it.
-    for at in 0..3 {
-        ring.nodes[at].kill().expect("dies");
-        std::fs::remove_dir_all(ring.nodes[at].data_dir.join("registry")).expect("the registry folder exists");
+    for node in &mut ring.nodes[..3] {
+        node.kill().expect("dies");
+        std::fs::remove_dir_all(node.data_dir.join("registry")).expect("the registry folder exists");
     }
     for verb in [["restore", snapshot.as_str()], ["recover", "--yes"]] {
         let (exit, answer) = at_stopped(&ring, 2, &verb);

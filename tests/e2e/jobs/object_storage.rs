@@ -43,8 +43,7 @@ fn flaky_proxy(port: u16, breaks: &Arc<AtomicU32>) -> String {
             for (from, mut to) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
                 let breaks = Arc::clone(&breaks);
                 std::thread::spawn(move || {
-                    let take_one =
-                        || breaks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+                    let take_one = || breaks.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
                     if std::io::copy(&mut (&from).take(7_000_000), &mut to).is_ok_and(|bytes| bytes < 7_000_000)
                         || take_one().is_err()
                     {

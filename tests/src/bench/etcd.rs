@@ -59,9 +59,9 @@ impl Cluster {
             nodes.push(started.context("starting etcd: is Debian's etcd-server installed?")?);
         }
         let cluster = Self { nodes, ports, _folder: folder };
-        for at in 0..NODES {
+        for (at, &port) in cluster.ports.iter().enumerate().take(NODES) {
             let up = until(WAIT_TIMEOUT, || async {
-                match Connection::open(local(cluster.ports[at])).await {
+                match Connection::open(local(port)).await {
                     Ok(connection) => put(&connection, b"warm", b"warm").await.is_ok(),
                     Err(_) => false,
                 }

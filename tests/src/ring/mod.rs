@@ -65,7 +65,7 @@ impl Ring {
     fn launch(options: RingOptions, keeps_first_dictionary: bool) -> BoxFuture<'static, anyhow::Result<Self>> {
         Box::pin(async move {
             // Two rustls crypto providers are linked. Another test may have installed one already.
-            let _ = rustls::crypto::ring::default_provider().install_default();
+            adapter_dial::tls::install_provider();
             let folder = tempfile::Builder::new().prefix("causeway-ring-").tempdir()?;
             let turn = TURNS.acquire().await?;
             // Runs with their own user IDs must be able to traverse the directory.

@@ -57,7 +57,7 @@ pub struct Options {
 
 /// Runs the test inside [`isolation::enter`], prints the report and returns whether all checks passed.
 pub async fn run(options: &Options) -> anyhow::Result<bool> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     let logs = options.folder.join("logs");
     let mut cluster = Cluster::start(&logs).await.context("starting the federation")?;
     let load = Arc::new(Load::prepare(&cluster).await.context("preparing the clients")?);

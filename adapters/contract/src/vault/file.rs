@@ -3,7 +3,7 @@
 use super::Secret;
 use crate::platform::{create_mode, shared_mode, sync_folder};
 use chacha20poly1305::aead::{Aead as _, KeyInit as _, Payload};
-use chacha20poly1305::{Key, XChaCha20Poly1305, XNonce};
+use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -140,7 +140,7 @@ impl Vault {
             }
             read => read?,
         };
-        let cipher = XChaCha20Poly1305::new(Key::from_slice(&*key));
+        let cipher = XChaCha20Poly1305::new((&*key).into());
         let held = read(path, &cipher)?;
         Ok(Self { path: path.to_owned(), key_path: key_path.to_owned(), cipher, held: Mutex::new(held) })
     }
@@ -180,7 +180,7 @@ impl Vault {
     pub fn encrypt(&self, context: &[u8], secret: &[u8]) -> Vec<u8> {
         let nonce: [u8; NONCE_BYTES] = rand::random();
         let payload = Payload { msg: secret, aad: &[EXTERNAL, context].concat() };
-        let encrypted = self.cipher.encrypt(XNonce::from_slice(&nonce), payload).expect("a secret is below 256 GiB");
+        let encrypted = self.cipher.encrypt(&XNonce::from(nonce), payload).expect("a secret is below 256 GiB");
         [nonce.as_slice(), &encrypted].concat()
     }
 
@@ -188,7 +188,7 @@ impl Vault {
     pub fn decrypt(&self, context: &[u8], encrypted: &[u8]) -> Option<Secret> {
         let (nonce, msg) = encrypted.split_at_checked(NONCE_BYTES)?;
         let payload = Payload { msg, aad: &[EXTERNAL, context].concat() };
-        self.cipher.decrypt(XNonce::from_slice(nonce), payload).ok().map(Secret::new)
+        self.cipher.decrypt(nonce.try_into().ok()?, payload).ok().map(Secret::new)
     }
 
     fn change(&self, change: impl FnOnce(&mut BTreeMap<String, Secret>)) -> Result<(), WriteVaultError> {
@@ -299,7 +299,7 @@ fn encrypt(cipher: &XChaCha20Poly1305, secrets: &BTreeMap<String, Secret>) -> Ve
     }
     let nonce: [u8; NONCE_BYTES] = rand::random();
     let payload = Payload { msg: &plain, aad: MAGIC };
-    let sealed = cipher.encrypt(XNonce::from_slice(&nonce), payload).expect("the plain text is far below 256 GiB");
+    let sealed = cipher.encrypt(&XNonce::from(nonce), payload).expect("the plain text is far below 256 GiB");
     [MAGIC.as_slice(), &nonce, &sealed].concat()
 }
 
@@ -307,7 +307,7 @@ fn decrypt(cipher: &XChaCha20Poly1305, file: &[u8]) -> Option<BTreeMap<String, S
     let rest = file.strip_prefix(MAGIC)?;
     let (nonce, sealed) = rest.split_at_checked(NONCE_BYTES)?;
     let payload = Payload { msg: sealed, aad: MAGIC };
-    let plain = Zeroizing::new(cipher.decrypt(XNonce::from_slice(nonce), payload).ok()?);
+    let plain = Zeroizing::new(cipher.decrypt(nonce.try_into().ok()?, payload).ok()?);
     let mut rest = plain.as_slice();
     let mut secrets = BTreeMap::new();
     while !rest.is_empty() {

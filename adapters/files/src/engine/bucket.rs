@@ -77,7 +77,7 @@ impl S3Bucket {
         let mut action = self.bucket.delete_objects(Some(&self.credentials), objects.iter());
         action.set_quiet(true);
 
-        let (document, content_md5) = action.clone().body_with_md5();
+        let Ok((document, content_md5)) = action.clone().body_with_md5() else { return false };
         action.headers_mut().insert("content-md5", content_md5.clone());
         let response = post(action.sign(SIGNED_FOR), document, &content_md5).unwrap_or_default();
 

@@ -146,7 +146,7 @@ impl From<reqwest::Error> for Failure {
 /// A client with the timeout for connections and the rules for redirects.
 pub fn client_builder() -> reqwest::ClientBuilder {
     // Fails only if the program has installed a provider already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
 
     Client::builder()
         .user_agent(concat!("causeway/", env!("CARGO_PKG_VERSION")))

@@ -349,7 +349,9 @@ impl<'a> Uploader<'a> {
             let Some(condition) = guard.condition().await? else { return Ok(false) };
             let action = bucket.complete_multipart_upload(credentials, key, &id, etags.iter().map(String::as_str));
             let url = sign(action.clone(), &condition);
-            let response = self.send_post(url, &condition, action.body()).await?;
+            let body =
+                action.body().map_err(|error| Failure::transient(format!("a part has an invalid ETag: {error}")))?;
+            let response = self.send_post(url, &condition, body).await?;
             let Some(response) = guard.outcome(response).await? else { return Ok(false) };
 
             let text = http::text(response).await?;

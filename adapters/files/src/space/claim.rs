@@ -38,7 +38,7 @@ impl Balance {
 
     fn subtract(&self, bytes: u64) {
         let rest = |unwritten: u64| Some(unwritten.saturating_sub(bytes));
-        let _ = self.unwritten_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, rest);
+        let _ = self.unwritten_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, rest);
     }
 
     /// Counts the growth of the followed folder as written.

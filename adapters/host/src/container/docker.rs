@@ -72,7 +72,7 @@ impl Docker {
         }
 
         // reqwest needs a provider even without TLS. This fails only if the program has installed one already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let client = Client::builder().unix_socket(socket).no_proxy().tls_certs_only([]).http1_only().build()?;
         let mut docker = Self { client, base: Url::parse("http://docker").expect("a valid URL") };
 

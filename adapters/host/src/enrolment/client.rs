@@ -106,7 +106,7 @@ fn is_about_certificate(error: &io::Error) -> bool {
 }
 
 async fn exchange(stream: TcpStream, token: &WorkerToken, request: &Request) -> io::Result<Response> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(adapter_dial::tls::provider());
     let verifier = PinnedCa { ca: token.ca, algorithms: provider.signature_verification_algorithms };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])

@@ -113,7 +113,7 @@ impl Cloud {
     /// `owner` is the node's owner ID, if it provided one.
     pub(super) fn new(config: Config, owner: Option<String>) -> Result<Self, String> {
         // Only the first installation takes effect, and every caller installs the same provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let mut builder = reqwest::Client::builder()
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(Duration::from_millis(config.request_ms))

@@ -7,7 +7,7 @@ use crate::southbound::Credentials;
 use adapter_contract::contract::AdapterError;
 use cpi::reason::ReasonCode;
 use data_encoding::HEXLOWER;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use reqwest::header::HeaderValue;
 use reqwest::{Request, Url};

@@ -59,7 +59,7 @@ impl ImageDigests {
         let needs_tls = !site.image_args.iter().any(|word| word == "--no-https");
         let client = self.client.get_or_init(|| {
             // Fails only if the program has installed a provider already.
-            let _ = rustls::crypto::ring::default_provider().install_default();
+            adapter_dial::tls::install_provider();
             let redirects = if needs_tls { Policy::default() } else { Policy::none() };
             Client::builder().https_only(needs_tls).redirect(redirects).build().ok()
         });

@@ -86,7 +86,7 @@ impl Rest {
     pub fn new(config: &SlurmConfig, tokens: Tokens, converter: Arc<Converter>) -> Result<Self, AdapterError> {
         let wrong = |why: String| AdapterError::fatal(ReasonCode::InvalidTask, format!("config.{why}"));
         // A provider may already be installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let mut builder = reqwest::Client::builder()
             // A redirect would forward the token, which is in a custom header, to another host.
             .redirect(reqwest::redirect::Policy::none())

@@ -60,7 +60,7 @@ impl Endpoint {
             other => return Err(wrong(format!("url: expected https, found {other}"))),
         }
         // A provider may already be installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let mut builder = reqwest::Client::builder()
             .connect_timeout(connect)
             .redirect(reqwest::redirect::Policy::none())

@@ -116,7 +116,7 @@ impl Dial {
         let chain = chain.map_err(|error| wrong(&self.cert, error.to_string()))?;
         let key = zeroize::Zeroizing::new(read(&self.key)?);
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(|error| wrong(&self.key, error.to_string()))?;
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(adapter_dial::tls::provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| wrong(&self.ca, error.to_string()))?
             .with_root_certificates(roots)

@@ -17,7 +17,7 @@ impl RaisedLimit {
     /// Returns the limit that replaces `passed_ms`. If there is none, later raises are refused.
     pub fn next_after(&self, passed_ms: u64) -> Option<u64> {
         let expire = |raised_ms: u64| (raised_ms <= passed_ms).then_some(EXPIRED);
-        let raised_ms = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, expire).err();
+        let raised_ms = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, expire).err();
         raised_ms.filter(|raised_ms| *raised_ms != EXPIRED)
     }
 }

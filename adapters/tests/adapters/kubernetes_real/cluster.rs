@@ -60,7 +60,7 @@ pub async fn administrator(folder: &std::path::Path) -> kube::Client {
     let read = kube::config::Kubeconfig::read_from(folder.join("admin.kubeconfig")).expect("the kubeconfig");
     let config = kube::Config::from_custom_kubeconfig(read, &kube::config::KubeConfigOptions::default()).await;
     // Two rustls crypto providers may be linked.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     kube::Client::try_from(config.expect("a configuration")).expect("a client")
 }
 

@@ -107,7 +107,7 @@ pub async fn serve(orchard: Arc<Orchard>, tls: bool) -> (String, String) {
 
 /// Creates a private certificate authority and a server certificate signed by it.
 fn authority() -> (String, tokio_rustls::TlsAcceptor) {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     let ca_key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -118,7 +118,9 @@ fn authority() -> (String, tokio_rustls::TlsAcceptor) {
     let certificate =
         rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap().signed_by(&key, &issuer).unwrap();
     let private = rustls::pki_types::PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-    let config = rustls::ServerConfig::builder()
+    let config = rustls::ServerConfig::builder_with_provider(Arc::new(adapter_dial::tls::provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![certificate.der().clone()], private)
         .unwrap();

@@ -55,7 +55,7 @@ pub fn cookie<'a>(headers: &'a HeaderMap, wanted: &str) -> Option<&'a str> {
 
 /// The CSRF token of a session. Another site cannot compute it, because it cannot read the cookie.
 pub fn csrf_token(session: &str) -> String {
-    format!("{:x}", Sha256::new().chain_update("csrf:").chain_update(session).finalize())
+    data_encoding::HEXLOWER.encode(&Sha256::new().chain_update("csrf:").chain_update(session).finalize())
 }
 
 /// Identifies the caller by its `Authorization` header or, without one, by its session cookie.

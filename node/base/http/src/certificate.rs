@@ -135,7 +135,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_certificate_that_is_valid_now_replaces_the_served_one() {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let folder = tempfile::tempdir().expect("a folder");
         let [cert, key] = write(folder.path(), 2020, 2200);
         let mut served = Certificate::open(&cert, &key).await.expect("opened");

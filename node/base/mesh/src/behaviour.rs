@@ -1,4 +1,5 @@
 //! Builds the libp2p swarm and its behaviours.
+#![expect(unreachable_code, reason = "libp2p's derive handles the events of behaviours that have none")]
 
 use crate::gate::Gate;
 use crate::members_only::MembersOnly;

@@ -27,15 +27,15 @@ pub(crate) fn encrypt(vault: &Vault, order: &str, plain: &str) -> Result<String,
     }
     let nonce: [u8; NONCE_BYTES] = rand::random();
     let payload = Payload { msg: plain.as_bytes(), aad: order.as_bytes() };
-    let encrypted = cipher(vault)?.encrypt(XNonce::from_slice(&nonce), payload).map_err(failed)?;
+    let encrypted = cipher(vault)?.encrypt(&XNonce::from(nonce), payload).map_err(failed)?;
     Ok(BASE64.encode(&[&nonce[..], &encrypted].concat()))
 }
 
 pub(crate) fn decrypt(vault: &Vault, order: &str, stored: &str) -> Result<String, ApiError> {
     let stored = BASE64.decode(stored.as_bytes()).unwrap_or_default();
     let cipher = cipher(vault)?;
-    let plain = stored.split_at_checked(NONCE_BYTES).and_then(|(nonce, msg)| {
-        cipher.decrypt(XNonce::from_slice(nonce), Payload { msg, aad: order.as_bytes() }).ok()
-    });
+    let plain = stored
+        .split_at_checked(NONCE_BYTES)
+        .and_then(|(nonce, msg)| cipher.decrypt(nonce.try_into().ok()?, Payload { msg, aad: order.as_bytes() }).ok());
     plain.and_then(|plain| String::from_utf8(plain).ok()).ok_or_else(|| failed("it does not decrypt this order"))
 }

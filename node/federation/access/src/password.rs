@@ -1,7 +1,6 @@
 //! Password hashing with Argon2id, at the library's default cost of 19 MiB and two passes.
 
 use crate::service::invalid;
-use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHash, PasswordHasher as _, PasswordVerifier as _};
 use node_api::problem::{ApiError, Code};
 use std::sync::Arc;
@@ -25,8 +24,7 @@ impl Default for Hasher {
 }
 
 fn hash(password: &str) -> Option<String> {
-    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).ok()?;
-    Some(Argon2::default().hash_password(password.as_bytes(), &salt).ok()?.to_string())
+    Some(Argon2::default().hash_password_with_salt(password.as_bytes(), &rand::random::<[u8; 16]>()).ok()?.to_string())
 }
 
 impl Hasher {

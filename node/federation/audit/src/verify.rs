@@ -187,7 +187,7 @@ impl Verifier {
         if let Some((through, time)) = self.expired.filter(|(through, _)| *through > 0) {
             self.note(format!("{} expired, the last at {time:.0}", span(1, through)));
         }
-        let digest = format!("{:x}", self.old_digest.finalize_reset());
+        let digest = data_encoding::HEXLOWER.encode(&self.old_digest.finalize_reset());
         match self.upgraded.take() {
             Some((stated, hash)) if hash != digest && (self.expired.is_none() || lines >= stated) => {
                 self.problem(

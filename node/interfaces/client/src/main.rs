@@ -79,7 +79,7 @@ fn main() -> ExitCode {
 
 fn run() -> ExitCode {
     // This fails only if a provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     let first = std::env::args_os().nth(1).unwrap_or_default();
     if first == CHUNK_LIST {
         return print_chunk_list().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);

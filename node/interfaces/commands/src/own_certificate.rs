@@ -3,7 +3,7 @@
 //! certificate.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
@@ -22,7 +22,7 @@ struct OwnCertificate {
 pub(super) fn trust_only(pem: &[u8], file: &Path) -> anyhow::Result<ClientConfig> {
     let certificate =
         CertificateDer::from_pem_slice(pem).map_err(|error| anyhow::anyhow!("no certificate: {error}"))?;
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(adapter_dial::tls::provider());
     let algorithms = provider.signature_verification_algorithms;
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let verifier = Arc::new(OwnCertificate { certificate, file: file.to_owned(), algorithms });
@@ -109,7 +109,7 @@ mod tests {
 
     /// Starts an HTTP server with the certificate `pass`, whose files are written to `folder`.
     async fn serving(folder: &Path, pass: &NewCertificate) -> HttpServer {
-        let _ = ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let [tls_cert, tls_key] = ["cert.pem", "key.pem"].map(|name| folder.join(name));
         std::fs::write(&tls_cert, &pass.cert_pem).expect("writes");
         std::fs::write(&tls_key, pass.key_pem.as_bytes()).expect("writes");

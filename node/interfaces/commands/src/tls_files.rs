@@ -23,7 +23,7 @@ pub(crate) fn check(http: &HttpConfig) -> Result<(), String> {
     let bad_key = |error: &dyn std::fmt::Display| format!("`http.tls_key`: {}: {error}", http.tls_key.display());
     let key = PrivateKeyDer::from_pem_file(&http.tls_key).map_err(|error| bad_key(&error))?;
     let cert = CertificateDer::from_pem_file(&http.tls_cert).map_err(|error| format!("`http.tls_cert`: {error}"))?;
-    match CertifiedKey::from_der(vec![cert], key, &rustls::crypto::ring::default_provider()) {
+    match CertifiedKey::from_der(vec![cert], key, &adapter_dial::tls::provider()) {
         Ok(_) => Ok(()),
         Err(rustls::Error::InconsistentKeys(_)) => Err(bad_key(&"this is not the certificate's key")),
         Err(error) => Err(bad_key(&error)),

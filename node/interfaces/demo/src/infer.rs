@@ -59,7 +59,7 @@ pub fn run(batch: &Path, seed: u64, out: &Path) -> Result<(), Box<dyn Error>> {
     let mut logits = Vec::with_capacity(rows * WIDTHS[3]);
     let mut counts = [0u32; WIDTHS[3]];
     let (mut x, mut y) = (Vec::new(), Vec::new());
-    for (number, row) in input.chunks_exact(WIDTHS[0]).enumerate() {
+    for (number, row) in input.as_chunks::<{ WIDTHS[0] }>().0.iter().enumerate() {
         x.clear();
         x.extend(row.iter().map(|byte| i16::from(*byte as i8)));
         for layer in &layers {

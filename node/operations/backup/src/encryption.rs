@@ -261,7 +261,7 @@ fn node_key(data_dir: &Path, recipient: &str) -> Result<pq::Identity, BackupErro
 /// The node and `causeway backup` may do this at the same time, and root may run the latter.
 fn create_node_key(data_dir: &Path, path: &Path) -> io::Result<()> {
     let folder = data_dir.join(NODE_KEYS);
-    let owner = Some(data_dir.metadata()?.uid()).filter(|_| nix::unistd::geteuid().is_root());
+    let owner = nix::unistd::geteuid().is_root().then_some(data_dir.metadata()?.uid());
     DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
     std::os::unix::fs::lchown(&folder, owner, None)?;
 

@@ -8,7 +8,7 @@
 
 use crate::error::{BackupError, at};
 use cpi::ids::ContentDigest;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use node_storage::encrypted::cipher::{PIECE_BYTES, Seal, content_length};
 use node_storage::encrypted::content::Source;
 use node_storage::encrypted::keys::NodeKeys;

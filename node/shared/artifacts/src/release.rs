@@ -144,5 +144,5 @@ impl ArtifactStore {
 
 /// Stops at zero, because an artifact that was damaged at startup was not counted in full.
 fn subtract(total: &AtomicU64, amount: u64) {
-    let _ = total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |total| Some(total.saturating_sub(amount)));
+    let _ = total.try_update(Ordering::Relaxed, Ordering::Relaxed, |total| Some(total.saturating_sub(amount)));
 }

@@ -8,7 +8,7 @@ use adapter_contract::contract::RunKey;
 use adapter_contract::job::RunSecrets;
 use adapter_contract::vault::Secret;
 use chacha20poly1305::aead::{Aead as _, KeyInit as _, Payload};
-use chacha20poly1305::{ChaCha20Poly1305, Key, Nonce};
+use chacha20poly1305::{ChaCha20Poly1305, Nonce};
 use consensus_base::codec;
 use ed25519_dalek::{SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ fn cipher(own: &SigningKey, other: &[u8; 32], ephemeral: &[u8; 32], recipient: &
     let hash =
         Sha256::new().chain_update(DOMAIN).chain_update(&shared[..]).chain_update(ephemeral).chain_update(recipient);
     let key = Zeroizing::new(<[u8; 32]>::from(hash.finalize()));
-    Some(ChaCha20Poly1305::new(Key::from_slice(&key[..])))
+    Some(ChaCha20Poly1305::new((&*key).into()))
 }
 
 fn associated_data(run: RunKey) -> Vec<u8> {

@@ -11,7 +11,7 @@ pub use sender::{Failure, Receiver, Sender};
 
 use adapter_contract::vault::{Secret, Vault};
 use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use node_config::is_guarded;
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;

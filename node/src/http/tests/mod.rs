@@ -522,7 +522,7 @@ async fn a_server_listens_answers_and_stops() {
     let limits = HttpConfig { listen: "127.0.0.1:0".to_owned(), ..HttpConfig::default() };
     let server = serve(state_with(limits)).await.expect("listens");
     let url = format!("{}/livez", server.url());
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     let client = reqwest::Client::builder().no_proxy().build().expect("a client");
     assert_eq!(client.get(&url).send().await.expect("an answer").text().await.expect("text"), "ok\n");
     server.stop(std::time::Duration::from_millis(200)).await;

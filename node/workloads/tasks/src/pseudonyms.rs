@@ -12,7 +12,7 @@ use consensus_base::time::Timestamp;
 use consensus_core::admission::{Guest, Pseudonym};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use node_api::access::Owner;
 use node_api::time::now;
 use node_storage::{Table, tables};

@@ -58,5 +58,8 @@ pub fn backup(listing: &[u8]) -> Vec<u8> {
     for [_, _, name, data] in entries(listing) {
         hash.update([name, &[0], &(data.len() as u64).to_be_bytes(), data].concat());
     }
-    archive(&[listing, format!("\n0 600 checksum {:x}", hash.finalize()).as_bytes()].concat())
+    archive(
+        &[listing, format!("\n0 600 checksum {}", cpi::ids::ContentDigest(hash.finalize().into()).hex()).as_bytes()]
+            .concat(),
+    )
 }

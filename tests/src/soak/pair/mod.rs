@@ -60,7 +60,7 @@ struct Region {
 
 /// Runs the test inside [`super::isolation::enter`], and returns whether all checks passed.
 pub async fn run(options: &Options) -> anyhow::Result<bool> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     let mut region = Region::start(options).await.context("starting the federation")?;
     let writes = Arc::new(Writes::default());
     let mut clients = tokio::task::JoinSet::new();

@@ -128,8 +128,9 @@ pub(super) fn exec(command: &[String], variables: &BTreeMap<String, Vec<u8>>) ->
     let arguments: Vec<_> = command.iter().map(|part| CString::new(&**part)).collect::<Result<_, _>>()?;
     let pairs = variables.iter().map(|(name, value)| CString::new([name.as_bytes(), b"=", value].concat()));
     let pairs: Vec<_> = pairs.collect::<Result<_, _>>()?;
-    let try_exec =
-        |path: &str| -> io::Result<Infallible> { Ok(unistd::execve(&CString::new(path)?, &arguments, &pairs)?) };
+    let try_exec = |path: &str| -> io::Result<Infallible> {
+        unistd::execve(&CString::new(path)?, &arguments, &pairs).map_err(io::Error::from)
+    };
     let explain = |path: &str, error| io::Error::other(adapter_files::start::explain(path, Path::new("."), &error));
     if program.contains('/') {
         return try_exec(program).map_err(|error| explain(program, error));

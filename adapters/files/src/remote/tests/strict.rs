@@ -4,7 +4,7 @@
 
 use super::response;
 use data_encoding::{BASE64, HEXLOWER};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use md5::Md5;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;

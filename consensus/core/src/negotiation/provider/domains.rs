@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 impl Provider {
     /// The sets of servers of which a task must use only one, if there is such a limit.
     pub(super) fn domains(&self, (pool, class): (u16, u16), ranks: u32) -> Option<&[BTreeSet<u32>]> {
-        let pool = Some(self.capacity.pool(pool)).filter(|_| ranks > 1)?;
+        let pool = (ranks > 1).then_some(self.capacity.pool(pool))?;
         self.details.get(&pool.name)?.domains.get(&pool.classes[usize::from(class)].name).map(Vec::as_slice)
     }
 

@@ -55,7 +55,10 @@ impl Files {
                     true
                 })?;
             }
-            events.push(event("upgraded", json!({ "lines": lines, "sha256": format!("{:x}", digest.finalize()) })));
+            events.push(event(
+                "upgraded",
+                json!({ "lines": lines, "sha256": data_encoding::HEXLOWER.encode(&digest.finalize()) }),
+            ));
         }
         let backup = if_found(std::fs::read_to_string(folder.join(RESTORE_MARKER)))?;
         if let Some(time) = &backup {

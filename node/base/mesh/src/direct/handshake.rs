@@ -47,7 +47,7 @@ pub(crate) struct Credentials {
 }
 
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(adapter_dial::tls::provider())
 }
 
 /// Creates this node's certificate, and grants direct connections to members.

@@ -157,6 +157,7 @@ async fn gossip_works_both_ways_after_a_member_is_killed_and_restarted() {
 }
 
 /// A member that encodes gossip itself, so that it can forge messages.
+#[expect(unreachable_code, reason = "libp2p's derive handles the events of behaviours that have none")]
 mod liar {
     use super::*;
     use futures::{AsyncWriteExt as _, StreamExt as _};

@@ -13,7 +13,7 @@
 
 use super::keys::{KEY_BYTES, NodeKeys};
 use cpi::ids::ContentDigest;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use rustls::crypto::ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256;
 use rustls::quic::PacketKey;
 use sha2::Sha256;
@@ -146,8 +146,8 @@ pub fn content_length(file_bytes: u64) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use aead_stream::{NewStream, StreamBE32, StreamPrimitive as _};
     use chacha20poly1305::ChaCha20Poly1305;
-    use chacha20poly1305::aead::stream::{NewStream, StreamBE32, StreamPrimitive as _};
 
     #[test]
     fn pieces_are_those_of_the_implementation_that_release_0_1_0_used() {

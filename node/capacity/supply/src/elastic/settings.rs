@@ -102,7 +102,7 @@ fn set_machine(template: &mut Template, change: &ChangeElastic, plugins: &Plugin
         let known = if names.is_empty() { "none; see `causeway adapter add`".to_owned() } else { names.join(", ") };
         wrong("source_pool", format!("expected a pool whose adapter provisions machines; this region has {known}"))
     })?;
-    let kept = Some(&template.class).filter(|_| source.name == template.pool);
+    let kept = (source.name == template.pool).then_some(&template.class);
     let class = match (change.source_class.as_ref().or(kept), source.classes.as_slice()) {
         (Some(name), classes) => classes.iter().find(|class| class.name == *name),
         (None, [only]) => Some(only),

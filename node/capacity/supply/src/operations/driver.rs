@@ -472,7 +472,7 @@ mod tests {
 
     #[tokio::test]
     async fn reusing_a_key_for_another_machine_is_a_mismatch() {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let dir = tempfile::tempdir().unwrap();
         let parts = OperationParts {
             rows: OperationRows::new(Records::open(&dir.path().join("records")).unwrap()),

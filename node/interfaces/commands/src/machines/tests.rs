@@ -23,7 +23,7 @@ pub(crate) fn machine(id: &str, state: &str) -> RentedMachine {
 
 /// Serves `router` until the test ends.
 pub(crate) async fn client_of(router: Router) -> Client {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     tokio::spawn(async move { axum::serve(listener, router).await });

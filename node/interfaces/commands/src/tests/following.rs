@@ -44,7 +44,7 @@ async fn task(State(streams): State<Streams>) -> Result<Json<Value>, axum::http:
 
 #[tokio::test]
 async fn a_stream_that_ends_is_not_the_end_of_the_task() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     let streams = Streams::default();
     let router = axum::Router::new()
         .route("/v1/tasks/{id}", get(task))

@@ -18,7 +18,7 @@ async fn page(Query(query): Query<BTreeMap<String, usize>>) -> Json<Value> {
 
 #[tokio::test]
 async fn a_list_is_fetched_up_to_its_limit() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let router = axum::Router::new().route("/numbers", axum::routing::get(page));

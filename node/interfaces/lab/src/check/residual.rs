@@ -55,8 +55,7 @@ pub fn check_solution(solution: &[u8], n: usize, seed: u64) -> Result<String, Ch
     if solution.len() != n * 8 {
         return Err(shape(format!("{} bytes instead of {}", solution.len(), n * 8)));
     }
-    let x: Vec<f64> =
-        solution.chunks_exact(8).map(|raw| f64::from_le_bytes(raw.try_into().expect("chunks of 8"))).collect();
+    let x: Vec<f64> = solution.as_chunks().0.iter().copied().map(f64::from_le_bytes).collect();
     if let Some(at) = x.iter().position(|value| !value.is_finite()) {
         return Err(shape(format!("number {at} is {}", x[at])));
     }

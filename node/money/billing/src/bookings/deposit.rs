@@ -34,10 +34,10 @@ impl Deposit {
     pub fn encrypt(identity: &Identity, record: &Bought) -> Self {
         let plain = serde_json::to_vec(record).expect("a record has only plain fields");
         let mac = mac(identity, b"once", ContentDigest::of(&plain));
-        let nonce = &mac[..NONCE_BYTES];
+        let nonce = XNonce::try_from(&mac[..NONCE_BYTES]).expect("a MAC is longer than a nonce");
 
-        let ciphertext = cipher(identity).encrypt(XNonce::from_slice(nonce), &plain[..]).expect("a record is short");
-        Self::Encrypted { encrypted: BASE64.encode(&[nonce, &ciphertext[..]].concat()) }
+        let ciphertext = cipher(identity).encrypt(&nonce, &plain[..]).expect("a record is short");
+        Self::Encrypted { encrypted: BASE64.encode(&[&nonce[..], &ciphertext[..]].concat()) }
     }
 
     /// `None` if it was made under another key.
@@ -48,7 +48,7 @@ impl Deposit {
         };
 
         let (nonce, ciphertext) = bytes.split_at_checked(NONCE_BYTES)?;
-        let plain = cipher(identity).decrypt(XNonce::from_slice(nonce), ciphertext).ok()?;
+        let plain = cipher(identity).decrypt(nonce.try_into().ok()?, ciphertext).ok()?;
         serde_json::from_slice(&plain).ok()
     }
 }

@@ -45,7 +45,7 @@ impl Key {
     }
 
     fn mac(&self, purpose: &str, bytes: &[u8]) -> Hmac<Sha256> {
-        let mac = <Hmac<Sha256> as Mac>::new_from_slice(&self.0).expect("a key may have any length");
+        let mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("a key may have any length");
         mac.chain_update(purpose).chain_update([0_u8]).chain_update(bytes)
     }
 
@@ -90,9 +90,9 @@ impl Key {
 
     fn encrypt_piece(&self, plain: &[u8]) -> Piece {
         let mac = self.mac("nonce", plain).finalize().into_bytes();
-        let nonce = &mac[..NONCE_BYTES];
-        let encrypted = self.cipher().encrypt(XNonce::from_slice(nonce), plain).expect("a piece is small");
-        Piece([nonce, encrypted.as_slice()].concat().into())
+        let nonce = XNonce::try_from(&mac[..NONCE_BYTES]).expect("a MAC is longer than a nonce");
+        let encrypted = self.cipher().encrypt(&nonce, plain).expect("a piece is small");
+        Piece([nonce.as_slice(), encrypted.as_slice()].concat().into())
     }
 
     /// `None` unless `pieces` are exactly those of `index`.
@@ -104,7 +104,7 @@ impl Key {
         let mut plain = Vec::new();
         for piece in pieces {
             let (nonce, encrypted) = piece.0.split_at_checked(NONCE_BYTES)?;
-            plain.extend(self.cipher().decrypt(XNonce::from_slice(nonce), encrypted).ok()?);
+            plain.extend(self.cipher().decrypt(nonce.try_into().ok()?, encrypted).ok()?);
         }
 
         let mut rows = Rows::new();

@@ -34,7 +34,7 @@ pub(crate) struct Prompt {
 impl Prompt {
     pub fn of(text: &[u8]) -> Self {
         let mut hash = 0;
-        let prefixes = text.chunks_exact(BLOCK_BYTES).take(PROMPT_BLOCKS_MAX).map(|block| {
+        let prefixes = text.as_chunks::<BLOCK_BYTES>().0.iter().take(PROMPT_BLOCKS_MAX).map(|block| {
             hash = FixedState::default().hash_one((hash, block));
             hash
         });

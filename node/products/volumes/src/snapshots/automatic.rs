@@ -139,8 +139,7 @@ impl Snapshots {
             // A task that has only just begun has written nothing yet.
             let in_use_since_ms = row.automatic.changed_ms.filter(|_| is_running).unwrap_or(0);
             let is_due = now_ms() >= row.automatic.taken_ms.max(in_use_since_ms) + EVERY_MS;
-            let take_slot =
-                || free_slots.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1));
+            let take_slot = || free_slots.try_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1));
             if !is_due || take_slot().is_err() {
                 return Ok(());
             }

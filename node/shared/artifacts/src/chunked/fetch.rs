@@ -127,7 +127,8 @@ impl ArtifactFetcher {
                     if !*is_usable.get_or_init(vouches).await {
                         return None;
                     }
-                    Some(streams.run(from).await).filter(|_| from == member)
+                    let outcome = streams.run(from).await;
+                    (from == member).then_some(outcome)
                 });
             }
         }

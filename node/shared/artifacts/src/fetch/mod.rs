@@ -378,7 +378,7 @@ impl ArtifactFetcher {
             let coming = coming.checked_add(bytes)?;
             (here.saturating_add(coming) <= self.bytes_max).then_some(coming)
         };
-        match self.coming.fetch_update(Ordering::Relaxed, Ordering::Relaxed, with) {
+        match self.coming.try_update(Ordering::Relaxed, Ordering::Relaxed, with) {
             Ok(_) => Ok(SpaceReservation { coming: Arc::clone(&self.coming), bytes }),
             Err(_) => Err(PutError::StoreFull { bytes, bytes_max: self.bytes_max }),
         }

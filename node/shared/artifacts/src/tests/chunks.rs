@@ -41,7 +41,7 @@ impl StreamOpener for Members {
         let ((ours, theirs), (near, far)) = (tokio::io::duplex(1 << 16), tokio::io::duplex(1 << 16));
         let request = Chunked::from_header(&header);
         let is_starting =
-            self.drops_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
+            self.drops_left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
         if is_starting {
             return Ok(Box::new(ours));
         }

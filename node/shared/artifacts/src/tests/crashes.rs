@@ -36,7 +36,7 @@ fn work(root: &Path, first_seed: u64) {
         println!("pinned {digest}");
     };
 
-    for seed in first_seed.. {
+    for seed in first_seed..u64::MAX {
         println!("\nsaving");
         let chunks = store.run_store(run(1));
         let manifest = cut(&*chunks, choose(seed, "weights", 4) as u64, seed);

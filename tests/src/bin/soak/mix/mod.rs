@@ -86,7 +86,7 @@ pub struct MixOptions {
 
 /// Runs the mix inside the soak's namespaces, prints the report and returns whether all checks passed.
 pub async fn run(soak: e2e::soak::Options, options: MixOptions) -> anyhow::Result<bool> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
 
     let runtime = tokio::runtime::Handle::current();
     let (sender, receiver) = tokio::sync::oneshot::channel();

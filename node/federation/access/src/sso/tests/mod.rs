@@ -22,7 +22,7 @@ struct Fixture {
 
 impl Fixture {
     async fn start() -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        adapter_dial::tls::install_provider();
         let (mock, access) = (Mock::start().await, Access::open("beijing", None).unwrap());
         let config = OidcSection {
             issuer: mock.issuer.clone(),

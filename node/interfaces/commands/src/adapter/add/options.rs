@@ -109,7 +109,7 @@ pub(super) fn setting(text: &str) -> Result<(String, Value), String> {
         return Err("the credential is found and stored by this command".to_owned());
     }
     let is_nested = value.starts_with(['{', '[']);
-    let toml = || Some(json!(value.parse::<toml::Value>().ok()?)).filter(|_| is_nested);
+    let toml = || is_nested.then_some(json!(value.parse::<toml::Value>().ok()?));
     let value = match serde_json::from_str(value).ok().or_else(toml) {
         Some(value) => value,
         None if value.is_empty() => Value::Null,

@@ -52,7 +52,7 @@ impl Server {
 
 /// An active server and its standby.
 async fn pair() -> [Arc<Server>; 2] {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     let listeners = [TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap()];
     let url = |listener: &TcpListener| format!("http://{}", listener.local_addr().unwrap());
     let urls = format!("{}, {}, http://unencrypted.invalid", url(&listeners[0]), url(&listeners[1]));

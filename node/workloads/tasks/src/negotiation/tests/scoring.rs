@@ -9,7 +9,7 @@ use node_config::ScorerSection;
 
 /// Serves `answers` on a local port and returns a scorer client for it.
 async fn scorer(answers: Router, budget_ms: u64) -> Scorer {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    adapter_dial::tls::install_provider();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
     tokio::spawn(async move { axum::serve(listener, answers).await });

@@ -30,8 +30,8 @@ pub fn inject(world: &mut World, event: Event, at: usize, findings: &mut Finding
 
     let mut fault = Fault { world, findings, watch: &watch, at };
     let outage = fault.apply(event)?;
-    for at in 0..world.regions.len() {
-        world.regions[at].set_conditions(&[])?;
+    for region in &mut world.regions {
+        region.set_conditions(&[])?;
     }
 
     watch.finish(world, outage, findings)
