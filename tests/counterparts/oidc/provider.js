@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import process from 'node:process';
 import { text } from 'node:stream/consumers';
-import { URL, URLSearchParams } from 'node:url';
+import { URLSearchParams } from 'node:url';
 import Provider from 'oidc-provider';
 
 const { ACCOUNTS, AUTH_METHOD, CLIENT_SECRET, REDIRECT_URI } = process.env;
