@@ -43,6 +43,8 @@ class Clones(unittest.TestCase):
 
     def script(self, name, script, *arguments):
         variables = {**os.environ, "CARGO_TARGET_DIR": str(self.folder / "target")}
+        # Cargo compiles nothing incrementally if this is set.
+        variables.pop("CI", None)
         command = [self.folder / name / "scripts" / script, *arguments]
         return subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
 

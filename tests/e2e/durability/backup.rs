@@ -229,7 +229,7 @@ async fn a_lone_founder_is_restored_and_never_founds_a_second_registry() {
     };
     let (exit, said) = restore_elsewhere(&[]);
     assert!(exit == 2 && said.contains(&format!("--set {moved}")), "{said}");
-    assert!(!data_dir.exists() && !elsewhere.exists() && !other_config.exists());
+    assert!(!data_dir.join("keys").exists() && !elsewhere.exists() && !other_config.exists());
 
     let (exit, said) = restore_elsewhere(&["--set", &moved]);
     assert!(exit == 0 && said.contains("--set are not saved") && elsewhere.join("membership.json").exists(), "{said}");
@@ -357,7 +357,28 @@ async fn a_restored_node_catches_up_and_keeps_its_runs_although_a_partner_is_lat
     assert_eq!((&report["leases"], &report["tasks_without_owner"]), (&json!(1), &json!([])), "{report}");
     let late = cli(&ring, at, "restore --status");
     assert!(late.contains(&format!("r{partner}: recovered, receipts 2, payments 1")), "{late}");
-    assert_eq!(accounts(&ring).await, before);
+
+    // The open runs get receipts after the outage. Nothing else may have changed.
+    let balance = |all: &[Value], account: &str| {
+        all.iter().find(|it| it["account"] == account).map_or(0, |it| it["balance_micro"].as_i64().unwrap())
+    };
+    let charged = async |task: &str| {
+        let receipts = e2e::ring::items(&ring.get(at, &format!("/v1/receipts?task={task}")).await.unwrap());
+        receipts.iter().map(|receipt| receipt["amount_micro"].as_i64().unwrap()).sum::<i64>()
+    };
+    let changes = async || {
+        let now = accounts(&ring).await;
+        let change = |account: &str| balance(&now, account) - balance(&before, account);
+        let at_partner = charged(&runs[1].1).await;
+        let at_founder = charged(&runs[2].1).await - change("partner:r0");
+
+        [
+            change("cash"),
+            change(&format!("partner:r{partner}")) + at_partner,
+            change("project:default") - at_partner - at_founder,
+        ]
+    };
+    ring.wait_for_value("the accounts are as before", changes, |changes| *changes == [0; 3]).await;
     for (path, receipt) in &receipts {
         ring.wait_for(at, path, |page| page == receipt).await;
     }

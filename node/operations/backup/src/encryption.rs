@@ -132,14 +132,15 @@ impl Identities {
         }
 
         let keys = self.0.iter().map(|key| key as &dyn age::Identity);
-        let mut archive =
+        let archive =
             Decryptor::new_buffered(input).and_then(|file| file.decrypt(keys)).map_err(|error| match error {
                 DecryptError::NoMatchingKeys => BackupError::WrongIdentity,
                 other => BackupError::Damaged(format!("its encrypted header cannot be read: {other}")),
             })?;
 
         // Decrypts the first block, whose damage would otherwise look like a file of another kind.
-        let _nothing = archive.read(&mut []).map_err(crate::archive::damaged)?;
+        let mut archive = BufReader::new(archive);
+        archive.fill_buf().map_err(crate::archive::damaged)?;
         Ok(Input::Encrypted(Box::new(archive)))
     }
 
@@ -164,8 +165,8 @@ pub fn is_encrypted(file: &Path) -> bool {
 pub enum Input<R> {
     /// As it is stored.
     Plain(BufReader<R>),
-    /// Decrypted.
-    Encrypted(Box<StreamReader<BufReader<R>>>),
+    /// Decrypted. The buffer keeps empty reads from age, which discards a block if it gets one at that block's start.
+    Encrypted(Box<BufReader<StreamReader<BufReader<R>>>>),
 }
 
 impl<R: Read> Read for Input<R> {

@@ -16,7 +16,7 @@ fails 1 "$elsewhere" task classified true "${fields/residency: \[CN-LN\]/classif
 fails 2 'unknown here' task unknown true "${fields/residency: \[CN-LN\]/classification: other}"
 fails 1 "$elsewhere" causeway data put records export --residency CN-LN
 
-printf '%b\n' "$fields" > desk.yaml
+printf 'name: desk\n%b\n' "$fields" > desk.yaml
 fails 1 "$elsewhere" causeway workspace create desk --file desk.yaml
 printf 'name: web\nrun: "true"\nservice: { port: 8000 }\n%b\n' "$fields" > web.yaml
 fails 1 "$elsewhere" causeway service up web.yaml

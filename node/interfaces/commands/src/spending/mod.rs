@@ -4,8 +4,8 @@ pub mod approval;
 mod quotes;
 
 pub(crate) use quotes::{
-    announce_and_hold, announce_quote, check_residency, is_offer_gone, preview_quote, quoted_path, request_quote,
-    unless_refused, warn_of_other_offer,
+    announce_and_hold, announce_quote, check_residency, is_offer_gone, is_out_of_residency, preview_quote, quoted_path,
+    request_quote, unless_refused, warn_of_other_offer,
 };
 
 use crate::client::Client;

@@ -51,7 +51,7 @@ pub(crate) fn unless_refused<T>(quote: Result<T, CliError>) -> Result<Option<T>,
 }
 
 /// Whether the node may not store the data of a request.
-fn is_out_of_residency(error: &CliError) -> bool {
+pub(crate) fn is_out_of_residency(error: &CliError) -> bool {
     let CliError::Problem(problem) = error else { return false };
     let mut fields = problem.field_errors.iter().map(|error| error.field.as_str());
 

@@ -438,7 +438,15 @@ async fn plan(context: &Context, file: &str, work: &work::WorkArgs) -> Result<Ex
     let client = context.client()?;
     inputs.use_list_names(&client, &mut spec).await;
     inputs.report_missing(&client, &context.output).await;
-    let quote = crate::spending::request_quote(&client, "/v1/tasks:quote", &spec).await?;
+
+    let quote = match crate::spending::request_quote(&client, "/v1/tasks:quote", &spec).await {
+        // A quote is refused so that no upload follows. The plan is then infeasible, for the same reason.
+        Err(error) if crate::spending::is_out_of_residency(&error) => {
+            let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
+            return show_plan(&context.output, &plan, file).map(|()| Exit::Ok);
+        }
+        quote => quote?,
+    };
     let plan = Reply::<PlanView>::parse(quote.json["plan"].clone())?;
     show_plan(&context.output, &plan, file)?;
     if plan.feasible {

@@ -168,6 +168,10 @@ impl TaskService {
             let mut members = self.parts.store.kept_for(id);
             let task = self.read_model().task(id)?;
             if let Some(task) = &task {
+                // A provider serves a result before its copy of the record names it. A later round reports the download.
+                if task.custody.end.is_none() {
+                    continue;
+                }
                 members = [task.custody.origin].into();
                 inquiry.received = self.received_with_tickets(task, now_ms)?;
             }
