@@ -156,3 +156,17 @@ fn an_origin_whose_close_was_lost_drops_the_task_once_another_custodian_closes_i
     assert!(world.run_while(60_000, |w| w.machine(0).custodian().record(id).is_none()));
     sound(&world);
 }
+
+#[test]
+fn a_step_is_committed_only_once_a_second_custodian_has_it() {
+    let (mut world, id) = just_submitted(11, 60_000);
+    let revision = world.machine(0).custodian().record(id).expect("it is open").revision;
+    let is_committed = |world: &World| world.machine(0).custodian().is_committed(id, revision);
+
+    world.cut(&[0], &[1, 2, 3, 4]);
+    world.run_until(world.now_ms + 500);
+    assert!(!is_committed(&world));
+
+    world.heal();
+    assert!(world.run_while(60_000, is_committed));
+}

@@ -221,23 +221,6 @@ fn the_quotes_of_many_other_tasks_do_not_evict_a_held_plan() {
     assert!(world.run_while(60_000, |w| w.end(0, task_id(1)) == Some(None)));
 }
 
-#[test]
-fn a_step_is_committed_only_once_a_second_custodian_has_it() {
-    let mut world = world(11, 3, 10, 1);
-    world.run_until(100);
-
-    let id = world.submit(0, 1, &task());
-    let revision = world.machine(0).custodian().record(id).expect("it is open").revision;
-    let is_committed = |world: &World| world.machine(0).custodian().is_committed(id, revision);
-
-    world.cut(&[0], &[1, 2]);
-    world.run_until(600);
-    assert!(!is_committed(&world));
-
-    world.heal();
-    assert!(world.run_while(60_000, is_committed));
-}
-
 /// Planning over 30 regions with 150 ms round trips, jitter and loss takes at most one second at p95.
 #[test]
 fn plans_over_thirty_regions_complete_within_a_second() {

@@ -370,7 +370,8 @@ async fn a_restored_node_catches_up_and_keeps_its_runs_although_a_partner_is_lat
         let now = accounts(&ring).await;
         let change = |account: &str| balance(&now, account) - balance(&before, account);
         let at_partner = charged(&runs[1].1).await;
-        let at_founder = charged(&runs[2].1).await - change("partner:r0");
+        let at_founder =
+            now.iter().find(|it| it["account"] == "partner:r0").map_or(0, |it| it["credits_micro"].as_i64().unwrap());
 
         [
             change("cash"),

@@ -9,7 +9,7 @@ import { ProjectContext } from '@/ui/project';
 import { Loaded, NoPermission } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { useProjects } from './choices';
-import { useCurrentProject } from './currentProject';
+import { rememberProject, useCurrentProject } from './currentProject';
 
 export interface InProject {
   project: string;
@@ -58,7 +58,10 @@ export function ProjectPanel({ project, permission = 'view', actions, children }
           popupMatchSelectWidth={false}
           value={project}
           options={useProjects(permission).data?.map((value) => ({ value }))}
-          onChange={(chosen) => change({ project: chosen, name: null })}
+          onChange={(chosen) => {
+            rememberProject(chosen);
+            change({ project: chosen, name: null });
+          }}
         />
         <span className="spacer" />
         {actions}

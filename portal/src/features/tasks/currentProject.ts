@@ -12,6 +12,11 @@ const remembered = createStore(withStorage('sessionStorage', (storage) => storag
   withStorage('sessionStorage', (storage) => storage.setItem(KEY, project)),
 );
 
+/** Call it when the user chooses. The address's project is remembered only once its page is drawn, which a click can preempt. */
+export function rememberProject(project: string): void {
+  remembered.set(project);
+}
+
 /**
  * Is `''` while the projects load, and for a user who has none. The user may lack a permission in it: a page then
  * reports that, and never picks another project.

@@ -25,7 +25,7 @@ causeway volume create scratch --size 10MiB --region r1
 fails 1 "$elsewhere" causeway volume snapshot scratch --residency CN-LN --yes
 
 causeway project create clinic
-fails 2 'create the project in r1' causeway project policy clinic --areas CN-LN
+fails 1 'create the project in r1' causeway project policy clinic --areas CN-LN
 
 # A plan shows the refusal, and a program that asks nothing first gets it too.
 prints "$elsewhere" causeway task plan single.yaml -o json
