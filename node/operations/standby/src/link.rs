@@ -58,7 +58,8 @@ impl Secret {
         let certificate = rcgen::CertificateParams::new(vec![NAME.to_owned()])?.self_signed(&pair)?.der().clone();
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone())?;
-        let (roots, provider) = (Arc::new(roots), Arc::new(adapter_dial::tls::provider()));
+        let roots = Arc::new(roots);
+        let provider = Arc::new(adapter_dial::tls::provider());
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(roots.clone())
