@@ -21,6 +21,7 @@ const TOPICS: Record<string, string> = {
   '/admin/adapters': 'docs/operate/platforms.md#adapters',
   '/admin/alerts': 'docs/operate/monitoring.md',
   '/admin/audit': 'docs/operate/security.md#audit-log',
+  '/admin/guests': 'docs/operate/guests.md',
   '/admin/hosts': 'docs/operate/maintenance.md#faulty-machines-disks-and-chips',
   '/admin/maintenance': 'docs/operate/maintenance.md',
   '/admin/members': 'docs/operate/members.md',

@@ -35,6 +35,12 @@ export const admin: Section = {
       component: lazy(() => import('./Maintenance')),
     },
     {
+      path: '/admin/guests',
+      label: ['Guests', '外部用户'],
+      allowed: holds('inspect'),
+      component: lazy(() => import('./guests/GuestUsers')),
+    },
+    {
       path: '/admin/hosts',
       label: ['Workers and hosts', '工作机与主机'],
       allowed: holds('inspect'),

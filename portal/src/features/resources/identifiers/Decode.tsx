@@ -9,6 +9,7 @@ import { Page, Panel } from '@/ui/Page';
 import { ErrorAlert, Loading, Notice } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { Anatomy } from './Anatomy';
+import { namesChip } from './ResolvedChip';
 
 const t = texts({
   title: ['Decode an identifier', '解析算力标识'],
@@ -17,7 +18,7 @@ const t = texts({
   decode: ['Decode', '解析'],
   paste: ['Paste an identifier', '请粘贴算力标识'],
   pasteHelp: ['It begins with cpi: and need not be registered.', '标识以 cpi: 开头，无需事先注册。'],
-  find: ['Look it up in the registry', '在注册表中查找'],
+  find: ['Look it up', '查找该标识'],
 });
 
 export default function Decode(): ReactNode {
@@ -36,7 +37,15 @@ export default function Decode(): ReactNode {
       />
       <ErrorAlert error={error} />
       {!error && (
-        <Panel actions={data && <Link to={`/resources/identifiers?state=all&q=${data.key}`}>{t.find}</Link>}>
+        <Panel
+          actions={
+            data && (
+              <Link to={`/resources/identifiers?state=all&q=${namesChip(cpi) ? encodeURIComponent(cpi) : data.key}`}>
+                {t.find}
+              </Link>
+            )
+          }
+        >
           {data ? (
             <Anatomy description={data.description} />
           ) : cpi ? (

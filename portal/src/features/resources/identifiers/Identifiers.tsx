@@ -17,6 +17,7 @@ import { Time } from '@/ui/Time';
 import { usePaging, useQueryParams } from '@/ui/url';
 import { className, classOptions, nameOf, useNames, useTable, type Entry } from '../codes';
 import { words } from '../usage';
+import { namesChip, ResolvedChip } from './ResolvedChip';
 import { chipsOf, fieldLabel, segmentsOf } from './segments';
 import { IdentifierState, stateLabel } from './state';
 
@@ -105,7 +106,9 @@ export default function Identifiers(): ReactNode {
           query={query}
           paging={paging}
           rowKey={(row) => row.key + row.owner}
-          empty={<Notice title={t.none}>{t.noneHelp}</Notice>}
+          empty={
+            prefix && namesChip(prefix) ? <ResolvedChip cpi={prefix} /> : <Notice title={t.none}>{t.noneHelp}</Notice>
+          }
           columns={[
             {
               title: t.key,
