@@ -242,6 +242,9 @@ pub struct Placement {
     /// None of these regions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exclude_regions: Vec<RegionName>,
+    /// Regions in which the task may run although their machines cannot isolate it from other projects' runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accept_unisolated: Vec<RegionName>,
     /// Only these cities, by code.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cities: Vec<String>,

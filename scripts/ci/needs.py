@@ -28,6 +28,7 @@ NEEDS = [
         "[ $(id -u) = 0 ] && unshare --net --mount mount -t tmpfs tmpfs /tmp",
         "local_sandbox:: durability::disk:: federation::relaying:: jobs::accelerators:: jobs::containers:: "
         "federation::setup:: jobs::hosts::faulty_chips jobs::usage::the_origin_shows entering::a_replica_has "
+        "runner::guests:: "
         # The fuzz targets unpack archives in a chroot.
         "jail:: every_seed_is_accepted stored_findings_stay_fixed "
         # These look for a run's PIDs from outside, but an ordinary user's runs have a PID namespace.
@@ -37,7 +38,7 @@ NEEDS = [
     Need(
         "nftables, iproute2 and slirp4netns",
         "[ -x /usr/sbin/nft ] && hash ip slirp4netns",
-        "local_sandbox:: federation::relaying:: jobs::gangs:: entering::a_replica_has",
+        "local_sandbox:: federation::relaying:: jobs::gangs:: entering::a_replica_has runner::guests::",
         "mix marathon",
     ),
     Need(

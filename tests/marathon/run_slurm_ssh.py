@@ -79,6 +79,8 @@ def outage(federation: Federation, site: SlurmSsh) -> None:
 def users(federation: Federation, site: SlurmSsh) -> None:
     origins = dict(zip(GUESTS, (federation.origin, federation.custodian), strict=True))
     site.flags = ("--advertise", HEAD, *(f"--origin-user={region.name}={user}" for user, region in origins.items()))
+    # As on a cluster without user namespaces, where the runner creates no sandbox.
+    site.flags += ("--set", "preamble=export CAUSEWAY_PASSWD=site")
     site.start()
 
     file = site.folder / "task.json"

@@ -4,7 +4,8 @@ pub mod command;
 pub mod fake;
 pub mod local;
 
-pub use local::supervisor::holder::NetworkHolder;
+pub use local::supervisor::guest_view::GuestView;
+pub use local::supervisor::holder::{PreparedCommand, SandboxHolder, SandboxPlan};
 pub use local::supervisor::own_mounts::OwnMounts;
 
 /// What `causeway-run-supervisor --version` prints.

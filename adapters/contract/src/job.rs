@@ -1,6 +1,7 @@
 //! The options of a run beyond its [`RunRequest`](crate::contract::RunRequest), for backends with job features.
 
 use crate::contract::RunInput;
+use crate::isolation::GuestIsolation;
 use crate::vault::Secret;
 use cpi::ids::ContentDigest;
 use cpi::task::job::{Download, JobFeatures, Upload};
@@ -65,6 +66,9 @@ pub struct RunOptions {
     /// Folders that the run gets without a copy. Only for a backend with the job feature `MOUNTS`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<RunMount>,
+    /// Set if the task is another region's. It needs no job feature.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guest: Option<GuestIsolation>,
     /// Whether the inputs' `source` files were verified, exist for this run alone, and are deleted once it has started.
     /// A backend in the node's process may then give the files themselves to the run, instead of copies.
     #[serde(skip)]

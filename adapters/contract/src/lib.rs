@@ -13,6 +13,7 @@ mod fabric;
 pub mod gang;
 pub mod host;
 mod image;
+pub mod isolation;
 pub mod job;
 pub mod limits;
 pub mod platform;

@@ -81,7 +81,7 @@ impl PluginAdapter {
             // The lease runs during the transfer.
             request.lease_ttl_ms = request.lease_ttl_ms.saturating_sub(began.elapsed().as_millis() as u64).max(1);
         }
-        let status = if options.is_empty() && !inputs_written || support.is_none() {
+        let status = if options.is_empty() && options.guest.is_none() && !inputs_written || support.is_none() {
             self.call("submit", proto::SubmitRequest::from(request), send!(submit)).await?
         } else {
             let sizes = request.inputs.iter().filter_map(input_bytes);

@@ -5866,6 +5866,18 @@ pub struct JobOptions {
     /// USER:PASSWORD for the image's registry.
     #[prost(bytes = "vec", optional, tag = "8")]
     pub secret_registry: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// Set if the task is another region's.
+    #[prost(message, optional, tag = "9")]
+    pub guest: ::core::option::Option<GuestIsolation>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GuestIsolation {
+    /// The command must not start on a machine that cannot isolate it.
+    #[prost(bool, tag = "1")]
+    pub is_required: bool,
+    /// It gets a network of its own on a machine that it shares.
+    #[prost(bool, tag = "2")]
+    pub wants_own_network: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Archive {

@@ -33,6 +33,7 @@ macro_rules! for_both_users {
 }
 
 mod environment;
+mod guests;
 mod jobs;
 mod starts;
 mod tightened;

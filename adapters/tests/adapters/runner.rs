@@ -3,6 +3,7 @@
 mod deliveries;
 mod entering;
 mod environment;
+mod guests;
 mod jobs;
 mod network;
 mod silence;

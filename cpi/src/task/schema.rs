@@ -87,7 +87,7 @@ pub fn document_schema() -> Value {
 
     let types = &mut schema["$defs"];
     types["Variant"]["properties"]["run"] = json!({ "type": "string", "description": "Replaces the task's script." });
-    for list in ["regions", "exclude_regions", "cities", "residency"] {
+    for list in ["regions", "exclude_regions", "accept_unisolated", "cities", "residency"] {
         allow(&mut types["Placement"]["properties"][list], text.clone());
     }
     for list in ["include", "exclude"] {

@@ -326,7 +326,7 @@ impl Check<'_> {
         }
         let lists = placement.regions.len() + placement.exclude_regions.len() + placement.cities.len();
         self.unless(
-            lists + placement.residency.len() <= 4096,
+            lists + placement.accept_unisolated.len() + placement.residency.len() <= 4096,
             "placement",
             "at most 4096 regions, cities and areas in total",
         );

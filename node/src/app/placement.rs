@@ -8,6 +8,7 @@ pub(super) mod storage;
 
 use super::run_peers::RunServices;
 use adapter_builtin::local::OpenLocalError;
+use adapter_contract::isolation::GuestIsolation;
 use consensus_base::envelope::Federation;
 use consensus_core::custody::CustodyConfig;
 use consensus_core::negotiation::{CreditPolicy, DigestPace, Input, NegotiationConfig, ProviderPolicy};
@@ -32,7 +33,7 @@ use node_models::{ModelParts, Models};
 use node_runs::backends::Backends;
 use node_runs::cache::RegionCache;
 use node_runs::logs::LogService;
-use node_runs::{ExecutorParts, ExecutorSettings, RunExecutor, RunTable};
+use node_runs::{ExecutorParts, ExecutorSettings, IsolationOf, RunExecutor, RunTable};
 use node_scheduling::{Scheduling, SchedulingParts, StoredPolicy};
 use node_storage::encrypted::keys::OpenStoreError;
 use node_supply::adapters::Adapters;
@@ -167,6 +168,19 @@ pub struct Placement {
 /// renaming and registry recovery.
 pub(crate) fn owner_of(federation: Federation, me: MemberId) -> String {
     node_artifacts::engine_owner(&federation.id, me)
+}
+
+/// A lease names this region as its origin if it has adopted another's task, so the task's record decides too.
+fn guest_isolation(config: &Config, me: MemberId, region: String, negotiation: NegotiationHandle) -> IsolationOf {
+    let is_required = config.adapters.local.require_isolation;
+    let wants_own_network = config.prefers_outbound();
+
+    Box::new(move |lease, task| {
+        let is_own = lease.origin == me
+            && matches!(negotiation.read_model().task(lease.key.task), Ok(task) if task.as_ref().is_none_or(|task| task.custody.origin == me));
+        let is_accepted = task.placement.accept_unisolated.iter().any(|accepted| accepted.as_str() == region);
+        (!is_own).then_some(GuestIsolation { is_required: is_required && !is_accepted, wants_own_network })
+    })
 }
 
 impl Placement {
@@ -348,6 +362,7 @@ impl Placement {
         let lookups = ExecutorSettings {
             region_of: Box::new(move |member| regions.region(member)),
             pending_limit: Box::new(move |pool| limits.pending_limit(pool)),
+            isolation_of: guest_isolation(config, *me, members.region(*me), negotiation.clone()),
         };
         let (_, input_bytes_max) = RunExecutor::spawn(executor, Some(run_services.custodians()), lookups);
         let pools = Arc::new(PoolService::new(*me, negotiation.clone(), members.clone()).with_plugins(&plugins));

@@ -58,6 +58,8 @@ class Slurm(Site):
         settings = ["--pool", "train", "--set", f"run_dir={self.folder}/scratch"]
         if self.shared:
             settings += ["--set", f"volumes_dir={self.shared}"]
+        if self.pytorch:
+            settings += ["--set", f'readable=["{self.pytorch}"]']
         self.provider.run("adapter", "add", "slurm", *self.connection_flags(), *settings, *PRICE)
 
     def connection_flags(self) -> list[Word]:

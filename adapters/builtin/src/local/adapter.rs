@@ -475,7 +475,10 @@ impl Adapter for LocalAdapter {
         check_options(&request, &options)?;
         adapter_contract::contract::on_one_server(&request)?;
         let (pools, has_namespaces) = (self.offered_pools(), self.has_namespaces());
-        let pool_network = self.inner.launcher.network_of(&request.pool);
+        let pool_network = match (self.inner.launcher.chosen_network(&request.pool), options.guest) {
+            (None, Some(guest)) => own_network::of_guest(guest, &request, &pools, has_namespaces)?,
+            (chosen, _) => chosen.unwrap_or_default(),
+        };
         own_network::drop_if_impossible(pool_network, &mut request, has_namespaces);
         adapter_contract::contract::fits_class(&pools, &request)?;
         if let Some(image) = &request.image {
@@ -531,7 +534,8 @@ impl Adapter for LocalAdapter {
         let starting = tokio::spawn(async move {
             let (filling, name) = (Arc::clone(&inner), name_there.clone());
             let prepared =
-                tokio::task::spawn_blocking(move || filling.prepare(&name, request, options, uid, grant)).await;
+                tokio::task::spawn_blocking(move || filling.prepare(&name, request, options, uid, grant, pool_network))
+                    .await;
             let prepared = prepared.unwrap_or_else(|error| {
                 Err(AdapterError::fatal(ReasonCode::Internal, format!("preparing the run's folder: {error}")))
             });

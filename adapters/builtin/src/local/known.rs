@@ -270,11 +270,11 @@ impl Runs {
         options: RunOptions,
         uid: Option<u32>,
         grant: Grant,
+        network: super::Network,
     ) -> Result<(), AdapterError> {
         let draft = self.config.runs_dir.join(format!(".{name}.draft"));
         let _claim = self.space.admit(&draft, &request, &options)?;
         let staged = self.resume.staged(&request.key);
-        let network = self.launcher.network_of(&request.pool);
         let sources = Sources { staged: &staged, shared_dir: self.config.shared_dir.as_deref() };
         let made = fill(&draft, sources, request, options, uid, grant, network).and_then(|()| {
             std::fs::rename(&draft, self.folder(name).0).map_err(|error| disk_error("the run's folder", &error))

@@ -36,13 +36,16 @@ impl Launcher {
 
     /// The network of new runs in `pool`.
     pub fn network_of(&self, pool: &str) -> Network {
-        let networks = self.networks.lock().unwrap_or_else(PoisonError::into_inner);
-        networks.get(pool).copied().unwrap_or_default()
+        self.chosen_network(pool).unwrap_or_default()
+    }
+
+    pub fn chosen_network(&self, pool: &str) -> Option<Network> {
+        self.networks.lock().unwrap_or_else(PoisonError::into_inner).get(pool).copied()
     }
 
     /// Refuses a run that would reach private addresses only because its pool has no `network`.
     pub fn check_network_is_chosen(&self, pool: &str) -> Result<(), AdapterError> {
-        let is_chosen = self.networks.lock().unwrap_or_else(PoisonError::into_inner).contains_key(pool);
+        let is_chosen = self.chosen_network(pool).is_some();
         match self.config.sandbox.refusal_without_network(pool) {
             Some(refusal) if !is_chosen => Err(AdapterError::fatal(ReasonCode::AdapterDown, refusal.problem)),
             _ => Ok(()),

@@ -1,11 +1,48 @@
-//! Gives a service's replica a network of its own, so that other runs cannot call it and its port is always free.
+//! Gives a guest or a service's replica a network of its own, so that it and other runs cannot reach each other's ports.
 
 use super::Network;
-use adapter_contract::contract::RunRequest;
+use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::gang::RANKS_VARIABLE;
+use adapter_contract::isolation::{GuestIsolation, not_isolated, takes_whole_server};
 use adapter_contract::role::variables::mark_shared_network;
 use adapter_contract::role::{ReplicaNetwork, RunRole};
 use adapter_stream::RANKS_SHARE_NETWORK;
+use cpi::resource::PoolSpec;
+
+const NO_NAMESPACES: &str = "the machine allows no namespaces";
+
+/// The network of a guest's run, in a pool that has chosen none. Ranks must reach each other, and a run that takes its
+/// whole machine has no neighbours, so both keep the machine's network and its RDMA devices.
+pub(super) fn of_guest(
+    guest: GuestIsolation,
+    request: &RunRequest,
+    pools: &[PoolSpec],
+    has_namespaces: bool,
+) -> Result<Network, AdapterError> {
+    let mut classes = pools.iter().filter(|pool| pool.name == request.pool).flat_map(|pool| &pool.classes);
+    let is_alone =
+        classes.any(|class| class.name == request.class && takes_whole_server(&request.need, &class.per_server));
+    let wants_own = guest.wants_own_network && !is_rank(request) && !is_alone;
+
+    let obstacle = if !has_namespaces {
+        Some(NO_NAMESPACES.to_owned())
+    } else if wants_own {
+        let missing = Network::Outbound.missing().or_else(|| Network::Outbound.check_ipv4(&request.pool));
+        missing.map(|missing| format!("its ports would be open to other runs ({})", missing.problem))
+    } else {
+        None
+    };
+
+    match obstacle {
+        Some(cause) if guest.is_required => Err(AdapterError { retryable: false, reason: not_isolated(&cause) }),
+        None if wants_own => Ok(Network::Outbound),
+        _ => Ok(Network::Host),
+    }
+}
+
+fn is_rank(request: &RunRequest) -> bool {
+    request.ranks > 1 || request.env.contains_key(RANKS_VARIABLE)
+}
 
 /// Decides once, before the request is stored, so that every step of the run has the same network.
 pub(super) fn drop_if_impossible(of_pool: Network, request: &mut RunRequest, has_namespaces: bool) {
@@ -13,12 +50,12 @@ pub(super) fn drop_if_impossible(of_pool: Network, request: &mut RunRequest, has
         return;
     }
 
-    let obstacle = if request.ranks > 1 || request.env.contains_key(RANKS_VARIABLE) {
+    let obstacle = if is_rank(request) {
         Some(RANKS_SHARE_NETWORK.to_owned())
     } else if has_namespaces {
         Network::Outbound.missing().map(|missing| missing.problem)
     } else {
-        Some("the machine allows no namespaces".to_owned())
+        Some(NO_NAMESPACES.to_owned())
     };
 
     if let Some(cause) = obstacle {

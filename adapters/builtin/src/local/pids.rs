@@ -34,6 +34,15 @@ pub enum Descent<'a> {
         /// Processes whose descendants do not belong to the run either.
         helpers: [Option<i32>; 2],
     },
+    /// Like `Of`, without the processes of a runner's sandbox.
+    Sandboxed {
+        /// The runner.
+        runner: i32,
+        /// Processes whose descendants belong to the run.
+        parents: [Option<i32>; 3],
+        /// A process whose descendants do not.
+        uplink: Option<i32>,
+    },
     /// The supervisor is dead: match the run's task and fence in each process's initial environment. Misses processes
     /// that were started without them.
     Marked(&'a RunKey),
@@ -50,7 +59,8 @@ impl RunPids<'_> {
         }
         match self.descent {
             Descent::Of(supervisor) => descendants(supervisor),
-            Descent::Except { supervisor, init, helpers } => except(descendants, supervisor, init, helpers),
+            Descent::Except { supervisor, init, helpers } => except(descendants, supervisor, &[init], &helpers),
+            Descent::Sandboxed { runner, parents, uplink } => except(descendants, runner, &parents, &[uplink]),
             Descent::Marked(key) => marked(key),
         }
     }
@@ -61,7 +71,8 @@ impl RunPids<'_> {
         let followed = |of| listed_descendants(of).unwrap_or_else(|| descendants(of));
         match (self.group, &self.descent) {
             (None, Descent::Of(supervisor)) if self.uid.is_none() => followed(*supervisor),
-            (None, Descent::Except { supervisor, init, helpers }) => except(followed, *supervisor, *init, *helpers),
+            (None, Descent::Except { supervisor, init, helpers }) => except(followed, *supervisor, &[*init], helpers),
+            (None, Descent::Sandboxed { runner, parents, uplink }) => except(followed, *runner, parents, &[*uplink]),
             _ => self.list(),
         }
     }
@@ -123,11 +134,16 @@ pub fn resident_bytes(pids: &[i32]) -> u64 {
     resident.private + resident.shared
 }
 
-fn except(below: impl Fn(i32) -> Vec<i32>, supervisor: i32, init: Option<i32>, helpers: [Option<i32>; 2]) -> Vec<i32> {
+fn except(
+    below: impl Fn(i32) -> Vec<i32>,
+    supervisor: i32,
+    parents: &[Option<i32>],
+    helpers: &[Option<i32>],
+) -> Vec<i32> {
     let mut pids = below(supervisor);
-    let helpers = helpers.into_iter().flatten().flat_map(|helper| below(helper).into_iter().chain([helper]));
+    let helpers = helpers.iter().flatten().flat_map(|helper| below(*helper).into_iter().chain([*helper]));
     let helpers: Vec<i32> = helpers.collect();
-    pids.retain(|pid| Some(*pid) != init && !helpers.contains(pid));
+    pids.retain(|pid| !parents.contains(&Some(*pid)) && !helpers.contains(pid));
     pids
 }
 

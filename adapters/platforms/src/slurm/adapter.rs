@@ -25,6 +25,7 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
+use adapter_contract::isolation::SANDBOX_VARIABLE;
 use adapter_contract::job::{AVOID_HOSTS_VARIABLE, ORIGIN_VARIABLE};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{Capabilities, InventoryEvent, Reservation, ReserveRequest};
@@ -237,7 +238,10 @@ impl SlurmAdapter {
         let shared_dir = shared::folder_of(self.site.volumes_dir.as_deref(), request);
         let user = self.accounts.of(options.user.as_deref()).user();
         let relay = self.relay_for(ticket)?;
+        let sandbox = super::sandbox::describe(&self.site, &cluster, request, &options);
+        let sandbox = serde_json::json!(sandbox).to_string();
         let variables = [
+            (SANDBOX_VARIABLE, Some(sandbox.as_str())),
             (SHARED_DIR_VARIABLE, shared_dir.as_deref()),
             (DIR_VARIABLE, Some(self.config.run_dir.as_str())),
             ("PATH", Some(PATH)),

@@ -39,6 +39,7 @@ mod npus;
 mod poller;
 mod reservation;
 mod rest;
+mod sandbox;
 mod script;
 mod shared;
 mod site;

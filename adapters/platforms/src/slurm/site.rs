@@ -25,6 +25,13 @@ pub(super) enum ImageRuntime {
     Pyxis,
 }
 
+/// The network that the operator has chosen for guests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum SiteNetwork {
+    Host,
+}
+
 /// The signal that Slurm sends to every process of a job before its time limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -70,6 +77,8 @@ pub(super) struct Site {
     pub pin_images: bool,
     pub registry_auth_file: Option<PathBuf>,
     pub volumes_dir: Option<String>,
+    pub readable: Vec<PathBuf>,
+    pub network: Option<SiteNetwork>,
     pub fabric: Fabric,
     pub limit_signal: Option<LimitSignal>,
     pub list_timeout_ms: u64,
@@ -151,6 +160,8 @@ impl Default for Site {
             pin_images: true,
             registry_auth_file: None,
             volumes_dir: None,
+            readable: Vec::new(),
+            network: None,
             fabric: Fabric::default(),
             limit_signal: None,
             list_timeout_ms: 120_000,
@@ -194,6 +205,9 @@ impl Site {
             "registry_auth_file": { "type": "string", "x-privileged": true,
                 "description": "File with registries' logins, as docker login or apptainer registry login writes it. With it, pin_images covers private images." },
             "volumes_dir": text("An existing folder of the jobs' user on a file system that all nodes share. It holds projects' lasting volumes and tasks' shared folders; without it, the cluster keeps none."),
+            "readable": words("Files and folders of the site that other regions' tasks may read, beyond the system and what the preamble loads."),
+            "network": { "type": "string", "enum": ["host"],
+                "description": "Lets other regions' tasks use the node's network although they share the node, where they can reach each other's ports." },
             "fabric": { "type": "object", "description": "The interfaces, variables and files for NCCL and HCCL: see docs/operate/accelerators.md." },
             "limit_signal": { "type": "string", "enum": ["URG", "TERM"],
                 "description": "The signal before a job's time limit. URG spares launchers and data loaders. Default URG if jobs download the runner." },
@@ -222,6 +236,9 @@ impl Site {
 
     fn validate(&self, config: &SlurmConfig) -> Result<(), AdapterError> {
         self.fabric.check().map_err(invalid)?;
+        if let Some(path) = self.readable.iter().find(|path| !path.is_absolute()) {
+            return Err(invalid(format!("readable {path:?}: expected an absolute path")));
+        }
         let sources = [config.credential.is_some(), self.token_file.is_some(), self.token_command.is_some()];
         if sources.into_iter().filter(|is_set| *is_set).count() > 1 {
             return Err(invalid("set only one of credential, token_file and token_command"));

@@ -2,6 +2,7 @@
 
 use super::tasks::{digest, path_text};
 use super::{WireError, list, proto, text};
+use adapter_contract::isolation::GuestIsolation;
 use adapter_contract::job::{CheckpointFound, RunArchive, RunCheckpoint, RunOptions};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::vault::Secret;
@@ -59,6 +60,10 @@ impl From<RunOptions> for proto::JobOptions {
             secret_env: exposed(&options.secrets.env),
             secret_storage: exposed(&options.secrets.storage),
             secret_registry: options.secrets.registry.map(|secret| secret.expose().to_vec()),
+            guest: options.guest.map(|GuestIsolation { is_required, wants_own_network }| proto::GuestIsolation {
+                is_required,
+                wants_own_network,
+            }),
         }
     }
 }
@@ -87,6 +92,10 @@ impl TryFrom<proto::JobOptions> for RunOptions {
             downloads: list("downloads", wire.downloads, download)?,
             uploads: list("uploads", wire.uploads, upload)?,
             checkpoint: wire.checkpoint.map(checkpoint),
+            guest: wire.guest.map(|proto::GuestIsolation { is_required, wants_own_network }| GuestIsolation {
+                is_required,
+                wants_own_network,
+            }),
             ..Default::default()
         };
         options.secrets.env = concealed(wire.secret_env);
@@ -163,6 +172,7 @@ mod tests {
         options.downloads = vec![Download { path, from, digest, executable: true }];
         options.uploads = vec![Upload { path: "out/".to_owned(), to: "s3://b/".to_owned(), optional: true }];
         options.checkpoint = Some(RunCheckpoint { path: "saved".to_owned(), every_ms: 5 });
+        options.guest = Some(GuestIsolation { is_required: true, wants_own_network: false });
         options.secrets.env.insert("A".to_owned(), Secret::new(b"one".to_vec()));
         options.secrets.storage.insert("B".to_owned(), Secret::new(b"two".to_vec()));
         options.secrets.registry = Some(Secret::new(vec![0xff]));

@@ -226,8 +226,14 @@ fn is_own_folder(path: &Path) -> bool {
 /// sockets below `TMPDIR`, and their paths are limited to 107 bytes.
 pub(super) fn create_tmp(setting: &Setting) -> io::Result<PathBuf> {
     std::fs::create_dir_all(setting.folder().join("tmp"))?;
-    let link = links(setting).find(|link| symlink(setting.folder(), link).is_ok());
-    Ok(link.as_deref().unwrap_or(setting.folder()).join("tmp"))
+    let _ = links(setting).find(|link| symlink(setting.folder(), link).is_ok());
+    Ok(tmp_path(setting))
+}
+
+/// The path that [`create_tmp`] has returned.
+pub(super) fn tmp_path(setting: &Setting) -> PathBuf {
+    let link = links(setting).find(|link| link.read_link().is_ok_and(|target| target == setting.folder()));
+    link.as_deref().unwrap_or(setting.folder()).join("tmp")
 }
 
 /// Removes the folder and its link.

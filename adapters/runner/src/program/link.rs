@@ -323,6 +323,9 @@ impl Session<'_> {
 
             let mut options =
                 RunOptions::try_from(order.options.clone().unwrap_or_default()).map_err(|e| e.to_string())?;
+            if let Err(reason) = super::sandbox::check(self.setting, &order, &options) {
+                return Ok(Ok(Job::never(order, reason)));
+            }
             match self.fetch(&order, &arrivals::streamed(&order, &options)).await? {
                 Fetched::All => {}
                 Fetched::Never(reason) => return Ok(Ok(Job::never(order, reason))),

@@ -10,14 +10,15 @@ mod link;
 mod memory;
 mod mounts;
 mod outputs;
-mod own_network;
 mod passwd;
 mod phase;
 mod platform;
 mod processes;
 mod rank_report;
 mod relay;
+mod sandbox;
 mod shared;
+mod site_software;
 mod spool;
 mod store;
 mod time_limit;
@@ -25,7 +26,8 @@ mod transfers;
 mod tunnel;
 mod volumes;
 
-use adapter_builtin::{NetworkHolder, OwnMounts};
+use adapter_builtin::{OwnMounts, SandboxHolder};
+use adapter_contract::isolation::{SANDBOX_VARIABLE, SiteSandbox};
 use adapter_contract::ticket::{
     CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RELAY_VARIABLE, RUN_VARIABLE,
     TOKEN_VARIABLE, URL_VARIABLE, VOLUMES_VARIABLE,
@@ -75,6 +77,7 @@ struct Setting {
     folder_lock: std::cell::OnceCell<Option<std::fs::File>>,
     /// Set if the command can get a passwd entry of its own, and overlays on its datasets.
     mounts: Option<OwnMounts>,
+    site: SiteSandbox,
     /// Where the platform put the run's volumes.
     volumes: Option<PathBuf>,
     /// This runner's rank, in a job on several servers.
@@ -103,8 +106,8 @@ impl Setting {
 
 /// The runner's entry point.
 pub fn main() -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|verb| verb == NetworkHolder::VERB) {
-        return NetworkHolder::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    if std::env::args_os().nth(1).is_some_and(|verb| verb == SandboxHolder::VERB) {
+        return SandboxHolder::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     if std::env::args_os().nth(1).is_some_and(|verb| verb == "relay") {
         return relay::main();
@@ -176,6 +179,7 @@ fn setting() -> Result<Setting, String> {
     let others = std::env::var(OTHER_URLS_VARIABLE).unwrap_or_default();
     let urls = std::iter::once(url.as_str()).chain(others.split_whitespace()).map(str::to_owned).collect();
     let token = need(TOKEN_VARIABLE)?;
+    let site = std::env::var(SANDBOX_VARIABLE).map_or(Ok(SiteSandbox::default()), |json| serde_json::from_str(&json));
     Ok(Setting {
         raised_limit: std::sync::Arc::default(),
         store: store::GatewayStore::new(run.clone(), rank.unwrap_or(0), token.clone()),
@@ -185,6 +189,7 @@ fn setting() -> Result<Setting, String> {
         ca_pem: std::env::var(CA_VARIABLE).ok(),
         proxy: proxy.transpose().map_err(|error| error.to_string())?,
         mounts: None,
+        site: site.map_err(|error| format!("{SANDBOX_VARIABLE}: {error}"))?,
         volumes: std::env::var_os(VOLUMES_VARIABLE).map(PathBuf::from),
         rank,
         arrivals: Default::default(),

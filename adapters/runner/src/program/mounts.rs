@@ -10,6 +10,7 @@ use adapter_contract::job::RunMount;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::Environment;
+use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, statfs};
 use std::collections::BTreeMap;
 use std::fs::{self, FileType};
 use std::io;
@@ -97,6 +98,11 @@ fn add_layer(namespace: &OwnMounts, mount: &RunMount, layer: &Path) -> bool {
         eprintln!("causeway-runner: {} gets no writable overlay in {}: {error}", mount.path, layer.display());
     }
     outcome.is_ok()
+}
+
+/// Whether [`link`] has covered the mount's source with an overlay.
+pub(super) fn has_layer(mount: &RunMount) -> bool {
+    is_cached_data(mount) && statfs(&mount.source).is_ok_and(|found| found.filesystem_type() == OVERLAYFS_SUPER_MAGIC)
 }
 
 /// A folder of the site may change during the run, and an environment's programs find their files by their real paths.

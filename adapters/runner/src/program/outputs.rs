@@ -1,6 +1,8 @@
 //! Collects what the run returns to the gateway.
 
+use super::sandbox;
 use crate::proto;
+use adapter_builtin::SandboxHolder;
 use adapter_contract::contract::RunOutput;
 use adapter_contract::job::RunOptions;
 use adapter_files::outputs::report::{KEEP_UPLOADS_VARIABLE, REPORT_OUTPUT};
@@ -28,10 +30,13 @@ pub(super) fn ending(folder: &Path, order: &proto::Order, options: &RunOptions) 
     ending
 }
 
-/// Only in a pod is `/tmp` the run's own.
+/// Only in a pod or a sandbox is `/tmp` the run's own.
 fn temporary_folders(folder: &Path, order: &proto::Order) -> Vec<TemporaryFolder> {
     let mut folders = vec![TemporaryFolder::tmpdir(folder.join("tmp"))];
-    if super::platform::is_pod() {
+    if sandbox::holder().is_some_and(SandboxHolder::has_view) {
+        folders.push(TemporaryFolder::tmp(folder.join(sandbox::TMP)));
+        folders.push(TemporaryFolder::var_tmp(folder.join(sandbox::VAR_TMP)));
+    } else if super::platform::is_pod() {
         folders.extend([TemporaryFolder::tmp("/tmp".into()), TemporaryFolder::var_tmp("/var/tmp".into())]);
     } else {
         folders.extend(TemporaryFolder::shared_tmp(order.command.iter().chain(order.env.values())));

@@ -1,6 +1,6 @@
 //! The processes of the command, which are all descendants of the runner.
 
-use adapter_builtin::NetworkHolder;
+use adapter_builtin::SandboxHolder;
 use adapter_builtin::local::pids::{Descent, RunPids};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::time::ClockId;
@@ -13,16 +13,16 @@ const REAP_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn pids() -> RunPids<'static> {
     let all = Descent::Of(nix::unistd::getpid().as_raw());
-    let descent = super::own_network::holder().map_or(all, NetworkHolder::descent);
+    let descent = super::sandbox::holder().map_or(all, SandboxHolder::descent);
     RunPids { group: None, uid: None, descent }
 }
 
-/// Reaps exited children and returns whether any remain. This process is a subreaper, so having no child means having
-/// no descendant. That is the usual case and avoids a scan of all processes.
+/// Reaps exited children and returns whether any of the command's processes remain. This process is a subreaper, so having
+/// no child means having no descendant. Without a sandbox that is the usual case, and avoids a scan of all processes.
 pub(super) fn has_children() -> bool {
     loop {
         match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::StillAlive) => return true,
+            Ok(WaitStatus::StillAlive) => return super::sandbox::holder().is_none() || !pids().list().is_empty(),
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(_) => return false,
         }

@@ -31,7 +31,7 @@ pub(super) async fn serve(setting: &Setting, channel: Channel) -> Option<JoinSet
                 };
             }
 
-            match (entry, super::own_network::holder()) {
+            match (entry, super::sandbox::holder()) {
                 (Some(_), Some(holder)) => holder.open(&target).await,
                 (Some(entry), None) => entry.open(target).await,
                 (None, _) => Err(Refusal::NotRunning.because("this rank has not started yet")),

@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio_util::codec::Framed;
 
 /// Returns the standard output and exit code of `script`.
-async fn exec(gateway: &RunnerGateway, key: RunKey, script: &str) -> (String, u8) {
+pub(super) async fn exec(gateway: &RunnerGateway, key: RunKey, script: &str) -> (String, u8) {
     let mut frames = Framed::new(gateway.attach(key, 0, Target::Exec).await.unwrap(), FrameCodec::default());
     let (mut start, mut printed) = (Start::default(), String::new());
     start.command = ["sh", "-c", script].map(str::to_owned).into();

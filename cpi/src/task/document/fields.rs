@@ -172,6 +172,7 @@ const PLACEMENT: &[Field] = &[
     optional("prefix", Shape::Text, "cpi:1:C91210231MA00CP027A"),
     optional("regions", REGIONS, "[dalian, beijing]"),
     optional("exclude_regions", REGIONS, "[dalian]"),
+    optional("accept_unisolated", REGIONS, "[dalian]"),
     optional("cities", TEXTS, "[G210200]"),
     optional("residency", TEXTS, "[CN]"),
     optional("classification", Shape::Text, "internal"),

@@ -51,9 +51,11 @@ section! {
         pub isolation: Isolation = Isolation::Auto,
         /// If true, and this machine cannot enforce the isolation or the CPU, memory and storage limits of runs, `local`
         /// pools decline other regions' tasks and still run this region's. `causeway doctor` names what is missing.
+        /// Nor does such a task start on a worker or a Slurm node that cannot isolate it, unless it accepts that.
         pub require_isolation: bool = true,
         /// Whether a `local` pool that sets no `network` gets `outbound`, if this machine can provide that and
-        /// `mesh.listen` is not only loopback. Otherwise its runs share this machine's network.
+        /// `mesh.listen` is not only loopback. Otherwise its runs share this machine's network. The same goes for other
+        /// regions' tasks that take part of a worker or of a Slurm node.
         pub prefer_outbound: bool = true,
         /// Whether the system calls of runs are filtered, as in a container. See docs/operate/security.md.
         /// Workers take this key and the next two when they start, unless their own `[local]` differs.

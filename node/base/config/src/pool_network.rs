@@ -37,7 +37,7 @@ impl Config {
     }
 
     /// A region on loopback is a trial, whose runs use this machine's services.
-    fn prefers_outbound(&self) -> bool {
+    pub fn prefers_outbound(&self) -> bool {
         let is_loopback = |address: &String| address.starts_with("/ip4/127.") || address.starts_with("/ip6/::1/");
         self.adapters.local.prefer_outbound && !self.mesh.listen.iter().all(is_loopback)
     }

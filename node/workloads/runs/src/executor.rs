@@ -14,14 +14,16 @@
 
 use crate::activity::ACTIVITY_POLL_INTERVAL;
 use crate::backends::Backends;
-use crate::channel::{RunCommand, RunReport, RunReportState};
+use crate::channel::{RunCommand, RunLease, RunReport, RunReportState};
 use crate::custodians::{Custodians, Saver};
 use crate::events::{BackendEvent, listen_to_all};
 use crate::images::TaggedImage;
 use crate::job::{Done, Job, Phase};
 use crate::table::RunTable;
 use adapter_contract::contract::{AdapterError, RunKey, RunState};
+use adapter_contract::isolation::GuestIsolation;
 use cpi::ids::MemberId;
+use cpi::task::job::TaskDocument;
 use node_artifacts::ArtifactFetcher;
 use node_telemetry::background;
 use std::collections::BTreeMap;
@@ -66,11 +68,19 @@ pub struct ExecutorSettings {
     pub region_of: Box<dyn Fn(MemberId) -> String + Send + Sync>,
     /// The time after which a pending run is given up.
     pub pending_limit: PendingLimit,
+    pub isolation_of: IsolationOf,
 }
+
+/// Returns how a run is to be isolated, or `None` if its task is this region's.
+pub type IsolationOf = Box<dyn Fn(&RunLease, &TaskDocument) -> Option<GuestIsolation> + Send + Sync>;
 
 impl Default for ExecutorSettings {
     fn default() -> Self {
-        Self { region_of: Box::new(|member| member.to_string()), pending_limit: Box::new(|_| None) }
+        Self {
+            region_of: Box::new(|member| member.to_string()),
+            pending_limit: Box::new(|_| None),
+            isolation_of: Box::new(|_, _| None),
+        }
     }
 }
 

@@ -48,7 +48,7 @@ mod table;
 pub mod usage;
 
 pub use delivery::{StoredCheckpoint, checkpoint_has_work, store_checkpoint};
-pub use executor::{ExecutorParts, ExecutorSettings, PendingLimit, RunExecutor};
+pub use executor::{ExecutorParts, ExecutorSettings, IsolationOf, PendingLimit, RunExecutor};
 pub use images::ImagePins;
 pub use outage::wait_for_backend;
 pub use table::{RunSnapshot, RunTable};

@@ -120,7 +120,8 @@ impl RunExecutor {
         // Staging may have been slow. The run gets the rest of its lease, and freezes immediately if none is left.
         job.lease.lease_ttl_ms = millis_left(job.lease_until);
         let origin = (self.settings.region_of)(job.lease.origin);
-        let submission = match Submission::of(job, origin, self.fetcher.store()) {
+        let guest = (self.settings.isolation_of)(&job.lease, &job.spec);
+        let submission = match Submission::of(job, origin, guest, self.fetcher.store()) {
             Ok(submission) => submission,
             Err(reason) => return self.fail(key, reason),
         };

@@ -5,6 +5,7 @@ use crate::judging::Judging;
 use crate::{delivery, folders, report, shared, stage};
 use adapter_contract::chunks::CHUNKS_VARIABLE;
 use adapter_contract::contract::{Adapter, AdapterError, RunKey, RunRequest, RunStatus};
+use adapter_contract::isolation::GuestIsolation;
 use adapter_contract::job::RunOptions;
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::ArtifactStore;
@@ -26,11 +27,17 @@ pub(super) struct Submission {
 
 impl Submission {
     /// Takes the job's secrets. `origin` is the name of the task's region.
-    pub fn of(job: &mut Job, origin: String, store: &ArtifactStore) -> Result<Self, Reason> {
+    pub fn of(
+        job: &mut Job,
+        origin: String,
+        guest: Option<GuestIsolation>,
+        store: &ArtifactStore,
+    ) -> Result<Self, Reason> {
         let mut request = stage::request(&job.lease, &job.spec, job.kind, origin, store)?;
         report::ask(&mut request, &job.spec, job.kind, job.adapter.job_features());
 
         let mut options = stage::options(&job.spec);
+        options.guest = guest;
         folders::add(&job.spec.job.folders, &job.manifests, store, &mut request, &mut options);
         shared::add(&job.folders, &mut request, &mut options);
         if let Some(inputs) = &mut job.bound {

@@ -104,7 +104,7 @@ impl EntrySocket {
 }
 
 /// The sandbox lets this process read the descriptors of the run's processes only.
-fn visible_processes() -> Vec<i32> {
+pub(super) fn visible_processes() -> Vec<i32> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }

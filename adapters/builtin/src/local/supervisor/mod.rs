@@ -9,6 +9,7 @@ mod entry;
 mod environment;
 mod etc;
 mod filter;
+pub(crate) mod guest_view;
 pub(crate) mod holder;
 mod idmap;
 mod image;

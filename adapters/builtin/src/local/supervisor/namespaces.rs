@@ -38,11 +38,21 @@ impl Namespaces {
         if !root {
             enter_user_namespace(Uid::from_raw(0), Gid::from_raw(0))?;
         }
+
+        let mut entered = Self::with_network(network, options)?;
+        create(CloneFlags::CLONE_NEWIPC, "an IPC")?;
+        if !root {
+            entered.add_pid_namespace()?;
+        }
+        Ok(entered)
+    }
+
+    /// Moves this process into `network`, and into no other namespace.
+    pub fn with_network(network: Network, options: &SandboxOptions) -> io::Result<Self> {
         let mut entered = Self::default();
         if network == Network::Outbound {
             entered.uplink = Some(Uplink::fork(options)?);
         }
-        create(CloneFlags::CLONE_NEWIPC, "an IPC")?;
         if network != Network::Host {
             create(CloneFlags::CLONE_NEWNET, "a network")?;
             sys::raise_loopback()?;
@@ -50,13 +60,24 @@ impl Namespaces {
         if let Some(uplink) = &mut entered.uplink {
             uplink.connect()?;
         }
-        if !root {
-            create(CloneFlags::CLONE_NEWPID, "a PID")?;
-            let (reader, writer) = io::pipe()?;
-            let Some(pid) = sys::fork()? else { sys::exit_now(i32::from(init(&reader).is_err())) };
-            entered.init = Some((pid, writer));
-        }
         Ok(entered)
+    }
+
+    /// Puts this process's later children into a new PID namespace.
+    pub fn add_pid_namespace(&mut self) -> io::Result<()> {
+        create(CloneFlags::CLONE_NEWPID, "a PID")?;
+        let (reader, writer) = io::pipe()?;
+        let Some(pid) = sys::fork()? else { sys::exit_now(i32::from(init(&reader).is_err())) };
+        self.init = Some((pid, writer));
+        Ok(())
+    }
+
+    pub fn init(&self) -> Option<Pid> {
+        self.init.as_ref().map(|(pid, _)| *pid)
+    }
+
+    pub fn uplink(&self) -> Option<Pid> {
+        self.uplink.as_ref().map(Uplink::pid)
     }
 
     /// The supervisor's process id as its next child sees it: 0 from inside a PID namespace.
@@ -68,8 +89,8 @@ impl Namespaces {
     pub fn descent(&self, packer: Option<Pid>) -> Descent<'static> {
         Descent::Except {
             supervisor: getpid().as_raw(),
-            init: self.init.as_ref().map(|(pid, _)| pid.as_raw()),
-            helpers: [self.uplink.as_ref().map(Uplink::pid), packer].map(|helper| helper.map(Pid::as_raw)),
+            init: self.init().map(Pid::as_raw),
+            helpers: [self.uplink(), packer].map(|helper| helper.map(Pid::as_raw)),
         }
     }
 

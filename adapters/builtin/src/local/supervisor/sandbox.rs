@@ -28,7 +28,7 @@ use std::time::Instant;
 const RIGHTS: ABI = ABI::V9;
 
 /// Paths that runs may read and execute.
-const SYSTEM: &[&str] = &[
+pub(super) const SYSTEM: &[&str] = &[
     "/usr",
     "/bin",
     "/sbin",
@@ -44,7 +44,7 @@ const SYSTEM: &[&str] = &[
 
 const CGROUPS: &str = "/sys/fs/cgroup";
 /// The least size of `/dev/shm`, as in Docker. The memory limit still applies.
-const SHM_BYTES_MIN: u64 = 64 << 20;
+pub(super) const SHM_BYTES_MIN: u64 = 64 << 20;
 
 /// Entries that a run may read if it has no private `/proc`.
 const PROC: &[&str] = &[
@@ -171,7 +171,7 @@ impl Sandbox {
     fn plain_view(&self, folder: &Path, group: Option<&RunGroup>) -> View {
         let renamed = vec![(self.etc.copy.clone(), ETC.into())];
         let mut own =
-            Own { work: folder.into(), tmp: folder.into(), var_tmp: folder.into(), renamed, ..Own::default() };
+            Own { work: Some(folder.into()), tmp: folder.into(), var_tmp: folder.into(), renamed, ..Own::default() };
         if let Some(group) = group {
             show_cgroup(&mut own, group.folders());
         }
@@ -311,7 +311,7 @@ impl Sandbox {
         }
         let ids = child.record.uid.map_or(self.ids, |id| (Uid::from_raw(id), Gid::from_raw(id)));
         let mut own = Own {
-            work,
+            work: Some(work),
             // Release 0.1.0 made no such folder.
             var_tmp: if var_tmp.exists() { var_tmp } else { tmp.clone() },
             tmp,
@@ -319,7 +319,7 @@ impl Sandbox {
             files: environment::own_files(child.record, ids, child.network),
             renamed: vec![(self.etc.copy.clone(), ETC.into())],
             mounts: child.record.options.mounts.clone(),
-            links: Vec::new(),
+            ..Own::default()
         };
         if let Some(group) = child.group {
             show_cgroup(&mut own, group.folders());
@@ -465,7 +465,7 @@ fn probe(folder: &Path, (uid, gid): (Uid, Gid)) -> Result<bool, String> {
     in_child(|| {
         let mut namespaces = Namespaces::enter(Network::Host, &SandboxOptions::default())?;
         let entered = in_child(|| {
-            let own = Own { work: folder.into(), tmp: folder.into(), var_tmp: folder.into(), ..Own::default() };
+            let own = Own { work: Some(folder.into()), tmp: folder.into(), var_tmp: folder.into(), ..Own::default() };
             let own_proc = View::plan(own, SYSTEM.iter().map(Path::new), &[]).enter()?;
             if !uid.is_root() {
                 enter_user_namespace(uid, gid)?;

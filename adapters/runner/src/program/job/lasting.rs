@@ -2,8 +2,11 @@
 
 use crate::program::platform::is_pod;
 use crate::program::processes::pids;
+use crate::program::sandbox;
 use crate::proto;
+use adapter_builtin::SandboxHolder;
 use adapter_builtin::command::fullness::{Change, Fullness};
+use adapter_contract::attach::Target;
 use adapter_contract::job::RunMount;
 use adapter_contract::volume::{WORKSPACE_STORAGE_VARIABLE, WORKSPACE_VARIABLE};
 use adapter_entry::Entry;
@@ -13,6 +16,7 @@ use adapter_protocol::wire::{MOUNTS_VARIABLE, read_mounts};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 /// The least pause between counts. A shared file system gets a rest of 20 times the count's duration.
@@ -25,10 +29,11 @@ pub(super) fn watch(order: &proto::Order, folder: &Path, entry: Option<Arc<Entry
         let mounts = read_mounts(order.env.get(MOUNTS_VARIABLE).cloned()).unwrap_or_default();
         let storage_bytes = order.env.get(WORKSPACE_STORAGE_VARIABLE).and_then(|bytes| bytes.parse().ok());
         let folder = folder.to_owned();
+        let runtime = Handle::current();
         std::thread::spawn(move || {
             let scratch = storage_bytes.and_then(|bytes| Counted::scratch(folder, bytes));
             let volumes = mounts.into_iter().filter_map(Counted::volume);
-            watch_workspace(volumes.chain(scratch).collect(), &entry, &sender);
+            watch_workspace(volumes.chain(scratch).collect(), &entry, &runtime, &sender);
         });
         return receiver;
     }
@@ -108,7 +113,7 @@ impl Counted {
 }
 
 /// Refuses a workspace's writes while one of its folders is full. Blocking.
-fn watch_workspace(mut all: Vec<Counted>, entry: &Entry, overrun: &mpsc::Sender<String>) {
+fn watch_workspace(mut all: Vec<Counted>, entry: &Entry, runtime: &Handle, overrun: &mpsc::Sender<String>) {
     let mut was_full = false;
     while !all.is_empty() && !overrun.is_closed() {
         let began = Instant::now();
@@ -118,6 +123,10 @@ fn watch_workspace(mut all: Vec<Counted>, entry: &Entry, overrun: &mpsc::Sender<
 
             let text = change.describe(counted.volume.as_deref(), counted.size_bytes);
             entry.notify(&text);
+            if let Some(holder) = sandbox::holder() {
+                let notice = Target::Notice { text: text.clone() };
+                runtime.spawn(async move { drop(holder.open(&notice).await) });
+            }
             if change == Change::Overrun {
                 let _ = overrun.try_send(text);
                 return;
@@ -127,6 +136,7 @@ fn watch_workspace(mut all: Vec<Counted>, entry: &Entry, overrun: &mpsc::Sender<
         let is_full = all.iter().any(|counted| counted.fullness.is_full());
         if is_full || was_full {
             entry.set_full(is_full);
+            adapter_entry::refuse_writes(sandbox::holder().map(SandboxHolder::server).as_slice(), is_full);
             // Twice, in case a fork was in progress.
             adapter_entry::refuse_writes(&pids().list(), is_full);
             adapter_entry::refuse_writes(&pids().list(), is_full);

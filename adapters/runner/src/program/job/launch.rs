@@ -3,7 +3,7 @@
 use crate::program::platform::describes_wrapper;
 use crate::program::spool::Spool;
 use crate::program::transfers::Progress;
-use crate::program::{Setting, own_network, passwd};
+use crate::program::{Setting, passwd, sandbox};
 use crate::proto;
 use adapter_builtin::command::devices::{drop_redundant, is_among, selects_devices};
 use adapter_builtin::command::fabric;
@@ -19,6 +19,7 @@ use adapter_contract::vault::Secret;
 use adapter_contract::volume::HOME_VARIABLE;
 use adapter_entry::{Entry, Listeners, Ranks};
 use adapter_files::log::{LogLimit, LogWriter};
+use cpi::reason::Reason;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::ffi::OsStr;
 use std::io;
@@ -32,7 +33,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The runner's own variables, which the command does not inherit.
-const PRIVATE: [&str; 11] = [
+const PRIVATE: [&str; 12] = [
+    adapter_contract::isolation::SANDBOX_VARIABLE,
     adapter_contract::SHARED_DIR_VARIABLE,
     URL_VARIABLE,
     OTHER_URLS_VARIABLE,
@@ -59,38 +61,62 @@ pub(super) struct Launched {
     pub port: Port,
 }
 
+/// Why the command has not started.
+pub(super) enum LaunchError {
+    Start(io::Error),
+    NotIsolated(Reason),
+}
+
+impl From<io::Error> for LaunchError {
+    fn from(error: io::Error) -> Self {
+        Self::Start(error)
+    }
+}
+
 pub(super) fn launch(
     setting: &Setting,
     order: &proto::Order,
     options: &RunOptions,
     changes: &Arc<watch::Sender<u64>>,
-) -> io::Result<Launched> {
+) -> Result<Launched, LaunchError> {
     let program = order.command.first().filter(|program| !program.is_empty());
     let program = program.ok_or_else(|| io::Error::other("the command is empty"))?;
     let limit = LogLimit { kept_bytes: order.log_bytes_max, storage_bytes: order.log_storage_bytes, free_bytes_min: 0 };
     let writer = LogWriter::open(setting.folder(), limit, options.secrets.values().map(Secret::expose))?;
     let mut command = Command::new(program);
-    let of_order = |name: &str| order.env.get(name).map_or("", String::as_str);
-    let is_gang = !matches!(of_order("CAUSEWAY_RANKS"), "" | "1");
-    let port = Port::choose(&setting.run, is_gang);
+    let port = Port::choose(&setting.run, sandbox::is_gang(order));
     let (mut variables, ignored) = environment(setting, order, options, &port)?;
-    let ranks = Ranks::prepare(&mut variables);
     raise_soft_limits();
-    // A replica's namespaces copy the runner's mounts, so this comes first.
+
+    // A sandbox copies the runner's mounts, so this comes first.
     let passwd_outcome = setting.mounts.as_ref().map(|mounts| passwd::set_home(mounts, &variables, setting.folder()));
     let mut role = order.role.clone().map(RunRole::from).unwrap_or_default();
-    own_network::provide(command.as_std_mut(), &mut role, &mut variables, &setting.folder().join("work"), is_gang);
+    let sandboxed =
+        sandbox::create(setting, order, options, &mut role, &mut variables).map_err(LaunchError::NotIsolated)?;
+    let ranks = match sandboxed.prepared {
+        // The sandbox's own entry server serves the other ranks.
+        Some(prepared) => {
+            variables = prepared.variables;
+            prepared.ranks_error.map_or(Ok(None), |error| Err(io::Error::other(error)))
+        }
+        None => Ranks::prepare(&mut variables),
+    };
+
     command.env_clear().envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
     let warnings = fabric::warnings(&variables);
     let started = Instant::now();
-    let mut child = command
+    command
         .args(&order.command[1..])
         .current_dir(setting.folder().join("work"))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        .process_group(0)
-        .spawn()?;
+        .process_group(0);
+    let mut child = match sandbox::holder() {
+        Some(holder) => holder.spawn(&mut command)?,
+        None => command.spawn()?,
+    };
+
     let pipes = child.stdout.take().zip(child.stderr.take()).ok_or_else(|| io::Error::other("no pipe"))?;
     let (logs, pump) = Spool::start(setting.folder(), writer, pipes, Arc::clone(changes));
     let listeners = Listeners::OwnedBy(|| crate::program::processes::pids().list());
@@ -106,7 +132,7 @@ pub(super) fn launch(
     if let Some(first) = warnings.first() {
         tokio::spawn(show_warning(Arc::clone(&setting.progress), first.clone()));
     }
-    for warning in warnings {
+    for warning in warnings.into_iter().chain(sandboxed.warnings) {
         logs.note(&format!("warning: {warning}"));
     }
     for name in ignored {

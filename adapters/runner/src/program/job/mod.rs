@@ -22,7 +22,7 @@ use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::sync::lock;
 use adapter_files::ranks::Rank;
 use cpi::reason::{Reason, ReasonCode};
-use launch::launch;
+use launch::{LaunchError, launch};
 use result::Ended;
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
@@ -113,7 +113,8 @@ impl Job {
                 watcher.streamed = streamed;
                 job.watching = Some(tokio::spawn(watcher.watch()));
             }
-            Err(error) => {
+            Err(LaunchError::NotIsolated(reason)) => channels.finish(Ended::without_command(reason)),
+            Err(LaunchError::Start(error)) => {
                 let program = order.command.first().cloned().unwrap_or_default();
                 let mut why = adapter_files::start::explain(&program, &folder.join("work"), &error);
                 if error.kind() == std::io::ErrorKind::PermissionDenied && !program.starts_with('.') {

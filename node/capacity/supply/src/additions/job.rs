@@ -1,16 +1,18 @@
 //! The test job: one small command whose output must come back through the runner gateway. If a chip is free, it also
 //! opens that.
 
-use super::Progress;
 use super::trial::{POLL_INTERVAL, Trial};
+use super::{Progress, isolation};
 use crate::plugins::Platform;
 use adapter_contract::chips::{OPEN_SCRIPT, OpenReport};
 use adapter_contract::contract::{Adapter, LogStream, RunEnd, RunKey, RunRequest, RunState};
+use adapter_contract::job::RunOptions;
 use adapter_contract::role::RunRole;
 use adapter_contract::run_key::name_of;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::{PoolSpec, Quantity, ServerClass};
 use cpi::units::DurationText;
+use node_api::additions::PlatformKind;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -23,18 +25,24 @@ const OUTPUT_BYTES_MAX: usize = 64 << 10;
 pub(super) async fn run(
     trial: &mut Trial,
     pools: &[PoolSpec],
-    (timeout, tests_chip): (Duration, bool),
+    kind: PlatformKind,
+    timeout: Duration,
     progress: &Progress,
 ) -> Result<(), String> {
     let adapter = trial.adapter()?;
     let platform = Platform::of(&adapter).await.unwrap_or_default();
+    // A virtual machine has chips only with an image that has their driver.
+    let tests_chip = matches!(kind, PlatformKind::Kubernetes | PlatformKind::Slurm);
     let with_chip = if tests_chip { free_chip(&adapter, pools, &platform).await } else { None };
     if tests_chip && with_chip.is_none() && classes(pools).any(|(_, class)| class.chip.is_some()) {
         remark(progress, "no chip is free, so the test job opens none; later, run `causeway doctor --chips`");
     }
     let without_chip = || choose(pools, &platform).map(|(pool, class)| (pool, class, 0));
     let (pool, class, chip_milli) = with_chip.or_else(without_chip).ok_or("the pools have no servers")?;
-    let script = format!("echo {OUTPUT}\n{}", if chip_milli > 0 { OPEN_SCRIPT } else { "" });
+    // Only there do guests depend on what the runner can do.
+    let tests_isolation = matches!(kind, PlatformKind::Slurm);
+    let probe = if tests_isolation { isolation::PROBE } else { "" };
+    let script = format!("echo {OUTPUT}\n{probe}{}", if chip_milli > 0 { OPEN_SCRIPT } else { "" });
     let fence = Fence { epoch: Epoch { counter: 1, member: MemberId(1) }, attempt: 1 };
     let key = RunKey { task: TaskId(rand::random()), fence };
     let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
@@ -57,12 +65,18 @@ pub(super) async fn run(
         first_task: None,
     };
     trial.job = Some(key);
+    let options = RunOptions { guest: tests_isolation.then_some(isolation::GUEST), ..RunOptions::default() };
     let mut delay = String::new();
-    let result = match tokio::time::timeout(timeout, follow(&adapter, request, progress, &mut delay)).await {
-        Ok(Ok(end)) => match verify(&adapter, key, end).await {
-            Ok(output) if chip_milli > 0 => judge_chip(&output).map(|text| remark(progress, &text)),
-            verified => verified.map(drop),
-        },
+    let result = match tokio::time::timeout(timeout, follow(&adapter, request, options, progress, &mut delay)).await {
+        Ok(Ok(end)) => verify(&adapter, key, end).await.and_then(|output| {
+            if tests_isolation {
+                remark(progress, isolation::judge(&output));
+            }
+            if chip_milli > 0 {
+                remark(progress, &judge_chip(&output)?);
+            }
+            Ok(())
+        }),
         Ok(Err(why)) => Err(why),
         Err(_) => Err(format!("after {}, {delay}", DurationText { ms: timeout_ms })),
     };
@@ -122,12 +136,13 @@ fn choose<'a>(pools: &'a [PoolSpec], platform: &Platform) -> Option<(&'a PoolSpe
 async fn follow(
     adapter: &dyn Adapter,
     request: RunRequest,
+    options: RunOptions,
     progress: &Progress,
     delay: &mut String,
 ) -> Result<RunEnd, String> {
     let key = request.key;
     "the platform has not accepted the job".clone_into(delay);
-    while let Err(error) = adapter.submit(request.clone()).await {
+    while let Err(error) = adapter.submit_job(request.clone(), options.clone()).await {
         if !error.retryable {
             return Err(format!("the platform refused it: {}", error.reason.detail));
         }

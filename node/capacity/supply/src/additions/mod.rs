@@ -7,6 +7,7 @@
 //! A request chooses where credentials are sent, and may name a program that prints one. An API credential is therefore
 //! not enough: the request must also be approved in the vault, which only the node's user can write.
 
+mod isolation;
 mod job;
 mod plan;
 mod relay;
@@ -16,7 +17,7 @@ use crate::plugins::{OpenGateway, Platform, Plugins, Registration, check_address
 use adapter_contract::sync::lock;
 use adapter_contract::vault::Secret;
 use cpi::resource::PoolSpec;
-use node_api::additions::{AddAdapter, AdditionState, AdditionStep, AdditionView, DiscoveredClass, PlatformKind};
+use node_api::additions::{AddAdapter, AdditionState, AdditionStep, AdditionView, DiscoveredClass};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_tasks::negotiation::NegotiationHandle;
 use node_telemetry::spawn::{spawn_blocking, spawn_task};
@@ -226,9 +227,7 @@ impl Additions {
         });
         if !request.dry_run && !request.skip_job {
             progress.enter(AdditionStep::Job);
-            // A virtual machine has chips only with an image that has their driver.
-            let tests_chip = matches!(request.kind, PlatformKind::Kubernetes | PlatformKind::Slurm);
-            job::run(trial, &pools, (Duration::from_secs(request.job_timeout_s), tests_chip), progress).await?;
+            job::run(trial, &pools, request.kind, Duration::from_secs(request.job_timeout_s), progress).await?;
         }
         Ok(Tested { registration, gateway })
     }

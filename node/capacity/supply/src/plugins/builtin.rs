@@ -1,7 +1,7 @@
 //! The built-in backends. `local` starts with its first pool, because it claims user ids and starts a launcher.
 
 use adapter_builtin::fake::{FakeAdapter, FakeScript};
-use adapter_builtin::local::{ChipsFile, LocalAdapter, OpenLocalError};
+use adapter_builtin::local::{ChipsFile, LocalAdapter, Network, OpenLocalError};
 use adapter_contract::contract::Adapter as _;
 use adapter_contract::limits::PoolLimits;
 use cpi::resource::PoolSpec;
@@ -47,10 +47,16 @@ impl Builtin {
             self.local = Some(local);
         }
         if let Some(local) = &self.local {
-            local.set_networks(config.pool_networks());
+            let networks = config.pool_networks();
+            local.set_networks(networks.clone());
             let before = std::mem::take(&mut self.own_only_pools);
             for pool in pools.iter().filter(|_| config.adapters.local.require_isolation) {
-                let gaps = local.unenforced(&pool.name).join("; ");
+                let mut gaps = local.unenforced(&pool.name);
+                if config.prefers_outbound() && !networks.contains_key(&pool.name) {
+                    gaps.push(Network::unchosen(&pool.name).problem);
+                }
+
+                let gaps = gaps.join("; ");
                 if gaps.is_empty() {
                     continue;
                 }

@@ -64,7 +64,8 @@ struct Bind {
 /// The parts of a view that differ between runs.
 #[derive(Default)]
 pub(super) struct Own {
-    pub work: PathBuf,
+    /// Mounted as [`WORK`].
+    pub work: Option<PathBuf>,
     pub tmp: PathBuf,
     pub var_tmp: PathBuf,
     pub shm_bytes: u64,
@@ -74,6 +75,8 @@ pub(super) struct Own {
     pub renamed: Vec<(PathBuf, PathBuf)>,
     /// Folders that are mounted on existing folders in `work`.
     pub mounts: Vec<RunMount>,
+    /// Writable folders that keep their names.
+    pub writable: Vec<PathBuf>,
     /// Symbolic links, as path and content.
     pub links: Vec<(PathBuf, PathBuf)>,
 }
@@ -95,7 +98,8 @@ impl View {
     pub fn plan<'a>(own: Own, readable: impl Iterator<Item = &'a Path>, hidden: &[PathBuf]) -> Self {
         let bind =
             |source: &Path, target: &str, writable| Bind { source: source.into(), target: target.into(), writable };
-        let mut binds = vec![bind(&own.work, WORK, true), bind(&own.tmp, TMP, true), bind(&own.var_tmp, VAR_TMP, true)];
+        let mut binds = Vec::from_iter(own.work.as_ref().map(|work| bind(work, WORK, true)));
+        binds.extend([bind(&own.tmp, TMP, true), bind(&own.var_tmp, VAR_TMP, true)]);
         let devices = DEVICES.into_iter().filter(|device| Path::new(device).exists());
         binds.extend(devices.map(|device| bind(Path::new(device), device, false)));
         binds.extend(own.renamed.into_iter().map(|(source, target)| Bind { source, target, writable: false }));
@@ -109,22 +113,31 @@ impl View {
         let mut view =
             Self { stage: own.tmp, binds, links: links.collect(), shm_bytes: own.shm_bytes, files: own.files };
 
+        let writable: BTreeSet<PathBuf> = own.writable.iter().filter_map(|path| view.resolve(path)).collect();
+        view.binds.extend(writable.into_iter().map(|path| Bind { source: path.clone(), target: path, writable: true }));
+
         let mut reserved = hidden.to_vec();
         reserved.extend(view.binds.iter().map(|bind| bind.target.clone()));
         reserved.extend(view.links.iter().map(|(path, _)| path.clone()));
         reserved.extend([PROC, PTS, SHM, MQUEUE, OWN_ETC].map(PathBuf::from));
         let mut sources = BTreeSet::new();
         for path in readable.filter(|path| !reserved.iter().any(|other| other == path)) {
-            let Ok(source) = path.canonicalize() else { continue };
-            if source != path && path.is_absolute() {
-                view.links.push((path.to_owned(), source.clone()));
-            }
+            let Some(source) = view.resolve(path) else { continue };
             view.select(source, &reserved, &mut sources);
         }
         for source in sources.iter().filter(|source| !source.ancestors().skip(1).any(|above| sources.contains(above))) {
             view.binds.push(Bind { source: source.clone(), target: source.clone(), writable: false });
         }
         view
+    }
+
+    /// Returns the real path of `path` if it exists, and links the two.
+    fn resolve(&mut self, path: &Path) -> Option<PathBuf> {
+        let source = path.canonicalize().ok()?;
+        if source != path && path.is_absolute() {
+            self.links.push((path.to_owned(), source.clone()));
+        }
+        Some(source)
     }
 
     /// Adds `path` to `sources`. If it contains a reserved path, adds its other entries one by one instead.
@@ -264,8 +277,7 @@ fn create_mount_point(target: &Path, is_folder: bool) -> io::Result<()> {
 }
 
 fn create_own_folders() -> io::Result<()> {
-    std::fs::create_dir_all(PTS)?;
-    [SHM, MQUEUE, PROC, OWN_ETC].into_iter().try_for_each(std::fs::create_dir)
+    [PTS, SHM, MQUEUE, PROC, OWN_ETC].into_iter().try_for_each(std::fs::create_dir_all)
 }
 
 fn detach_host() -> io::Result<()> {

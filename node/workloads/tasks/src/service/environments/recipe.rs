@@ -240,6 +240,7 @@ impl Recipe {
             "placement": {
                 "regions": placement.regions,
                 "exclude_regions": placement.exclude_regions,
+                "accept_unisolated": placement.accept_unisolated,
                 "cities": placement.cities,
                 "residency": residency,
                 "classification": placement.classification.as_ref().or(classifications.first()),
