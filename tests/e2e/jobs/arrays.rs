@@ -194,6 +194,16 @@ async fn names_and_quotas_stay_within_a_project(ring: &Ring) {
         let (status, detail) = refusal(submit(&bob, &task("b", "true", json!({ "after": [name] })), "b").await);
         assert!(status / 100 == 4 && detail.contains("no task that you can use here"), "{detail}");
     }
+
+    // A colleague's newer task does not take over the name.
+    let eve = User::create(ring, 0, "eve", "submitter", Some("vision")).await;
+    let of_eve = start(&eve, &plain).await;
+    assert_eq!(get(&eve, "train").await["id"], of_eve);
+    assert_eq!(get(&ann, "train").await["id"], newer["id"]);
+    assert!(refusal(admin.get("/v1/tasks/train", vec![]).await).1.contains("several users"));
+    let next = start(&ann, &task("after-train", "true", json!({ "after": "train" }))).await;
+    assert_eq!(get(&ann, &format!("{next}/document")).await["parents"], json!([newer["id"]]));
+
     let unknown = task("c", "true", json!({ "inputs": [{ "path": "in", "from": "task:train/model" }] }));
     assert!(refusal(submit(&ann, &unknown, "c").await).1.contains("returns no outputs"));
 

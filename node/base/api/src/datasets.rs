@@ -164,9 +164,12 @@ pub struct NewDataset {
     /// The size of the manifest and of its parts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<u64>,
-    /// Outputs of an ended task of the project, as `task:TASK/OUTPUT` or `task:TASK`. They keep the task's restrictions.
+    /// Outputs of a successful task of the project, as `task:TASK/OUTPUT` or `task:TASK`. They keep the task's restrictions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
+    /// With `from`, also accept a task that failed or was cancelled, and take whichever of those outputs it returned.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
     /// The number of regions that are to store it, 1 to 3. Default: as the task, or else as the latest version, or 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,

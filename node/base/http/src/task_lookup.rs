@@ -1,8 +1,8 @@
 //! Task lookups for authorization. `node-tasks` implements them, and depends on this crate for its routes.
 
+use crate::caller::Caller;
 use async_trait::async_trait;
 use cpi::ids::TaskId;
-use node_api::access::Rights;
 use node_api::problem::ApiError;
 use node_api::tasks::TaskView;
 use node_api::tasks::table::Intent;
@@ -13,13 +13,13 @@ pub trait TaskLookup: Send + Sync {
     /// Returns a task as it is stored.
     fn task(&self, id: TaskId) -> Result<TaskView, ApiError>;
 
-    /// Returns the task that a short id or a name stands for, among those that `viewer` may view. `project` narrows the
-    /// search. `actor` is the user who will stop the task or delete its results.
+    /// Returns the task that a short id or a name stands for, among those that `caller` may view. `project` narrows the
+    /// search.
     async fn find_id(
         &self,
         text: &str,
-        viewer: &Rights,
+        caller: &Caller,
         project: Option<&str>,
-        actor: Option<(String, Intent)>,
+        intent: Intent,
     ) -> Result<TaskId, ApiError>;
 }

@@ -32,18 +32,19 @@ pub(crate) async fn resolve(
         return Ok(None);
     }
     let project = headers.get(PROJECT_HEADER).and_then(|value| value.to_str().ok()).filter(|name| !name.is_empty());
-    let actor = intent(permission, path, headers).map(|intent| (caller.user().to_owned(), intent));
-    let id = state.service::<Arc<dyn TaskLookup>>()?.find_id(&text, caller.rights(), project, actor).await?;
+    let intent = intent(permission, path, headers);
+    let id = state.service::<Arc<dyn TaskLookup>>()?.find_id(&text, caller, project, intent).await?;
 
     audited::note("task", id.to_string());
     Ok(Some(NamedTask(id)))
 }
 
 /// The routes that need the permission `cancel` stop a task or delete its results.
-fn intent(permission: Permission, path: &str, headers: &HeaderMap) -> Option<Intent> {
+fn intent(permission: Permission, path: &str, headers: &HeaderMap) -> Intent {
     match permission {
-        Permission::Cancel if path.ends_with("/cancel") => Some(Intent::Stop),
-        Permission::Cancel => Some(Intent::Delete),
-        _ => headers.get(INTENT_HEADER).is_some_and(|value| value == "stop").then_some(Intent::Stop),
+        Permission::Cancel if path.ends_with("/cancel") => Intent::Stop,
+        Permission::Cancel => Intent::Delete,
+        _ if headers.get(INTENT_HEADER).is_some_and(|value| value == "stop") => Intent::Stop,
+        _ => Intent::Use,
     }
 }

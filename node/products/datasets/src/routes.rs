@@ -152,8 +152,12 @@ impl Datasets {
             return Err(wrong("up_to", "expected the `costs` of a quote"));
         }
 
+        if new.partial && new.from.is_none() {
+            return Err(wrong("partial", "is only for the outputs of a task"));
+        }
+
         if let Some(from) = &new.from {
-            version = self.of_result(owner.project, from, version).await?;
+            version = self.of_result(*owner, from, new.partial, version).await?;
         }
         version.copies = new.copies.unwrap_or(version.copies);
 
@@ -171,11 +175,17 @@ impl Datasets {
     }
 
     /// The version that consists of a task's outputs. The restrictions of `stated` add to the task's.
-    async fn of_result(&self, project: &str, from: &str, stated: Version) -> Result<Version, ApiError> {
+    async fn of_result(
+        &self,
+        owner: Owner<'_>,
+        from: &str,
+        is_partial: bool,
+        stated: Version,
+    ) -> Result<Version, ApiError> {
         let source =
             from.strip_prefix("task:").ok_or_else(|| wrong("from", "expected task:TASK/OUTPUT or task:TASK"))?;
         let (task, output) = source.split_once('/').unwrap_or((source, ""));
-        let folder = self.tasks()?.result_folder(project, task, output).await;
+        let folder = self.tasks()?.result_folder(owner, task, output, is_partial).await;
         let hint = "`causeway task artifacts TASK` lists the outputs of a task that has ended.";
         let mut version = Version::of_result(folder.map_err(|error| ApiError::from(error).hint(hint))?);
 

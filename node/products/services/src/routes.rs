@@ -124,8 +124,8 @@ async fn put(
         terms.check_ceiling(&services.estimate(&owner, &task, spec.max_replicas).await?)?;
     }
 
-    let promotions = services.tasks.begin_promotions(&key.0, &task).await;
-    let stored = match services.candidate(&secrets, &key.0, task, spec).await {
+    let promotions = services.tasks.begin_promotions(owner, &task).await;
+    let stored = match services.candidate(&secrets, owner, task, spec).await {
         Ok(candidate) => services.put(&owner, &key, candidate).await,
         Err(refusal) => Err(refusal),
     };

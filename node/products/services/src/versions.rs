@@ -91,12 +91,13 @@ impl Services {
     pub(crate) async fn candidate(
         &self,
         secrets: &Secrets,
-        project: &str,
+        owner: Owner<'_>,
         mut task: TaskDocument,
         spec: ServiceSpec,
     ) -> Result<Candidate, ApiError> {
+        let project = owner.project;
         self.tasks.resolve_names(project, &mut task).await?;
-        self.tasks.check_template(project, &mut task).await?;
+        self.tasks.check_template(owner, &mut task).await?;
         self.tasks.check_template_origin(project, &task)?;
 
         let tags = look_up_tags(secrets, project, &task).await;
@@ -226,7 +227,7 @@ impl Services {
         spec.max_replicas = state.max_replicas;
         drop(all);
 
-        let mut candidate = self.candidate(secrets, &key.0, task, spec).await?;
+        let mut candidate = self.candidate(secrets, *owner, task, spec).await?;
         candidate.restarts = Some(version);
         self.put(owner, key, candidate).await
     }

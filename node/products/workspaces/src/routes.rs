@@ -91,7 +91,7 @@ async fn create(
         let error = ApiError::new(Code::Conflict, format!("workspace {} already exists", new.name));
         return Err(error.hint(format!("Run `causeway workspace start {}`, or choose another name.", new.name)));
     }
-    if let Ok(id) = workspaces.tasks.resolve_visible(&new.name, creator.caller.rights(), Some(owner.project)).await
+    if let Ok(id) = workspaces.tasks.resolve_visible(&new.name, &creator.caller, Some(owner.project)).await
         && let Ok(other) = workspaces.tasks.get(id)
         && other.name == new.name
         && state_of(Some(&other)) != WorkspaceState::Stopped
@@ -112,7 +112,7 @@ async fn create(
     let task = definition.task.clone();
     workspaces.create(&snapshots, &owner, &key, volume, definition).await?;
 
-    let promotions = workspaces.tasks.begin_promotions(&key.0, &task).await;
+    let promotions = workspaces.tasks.begin_promotions(owner, &task).await;
     if let Err(error) = workspaces.start(&owner, &key, task, false).await {
         if workspaces.delete(&snapshots, &key).await.is_ok() {
             workspaces.tasks.undo_promotions(promotions).await;

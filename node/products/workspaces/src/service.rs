@@ -329,7 +329,7 @@ impl Workspaces {
         self.tasks.resolve_names(&key.0, &mut task).await?;
         if !task.job.task_inputs.is_empty() {
             // Results become datasets, which outlive their tasks.
-            self.tasks.check_template(&key.0, &mut task).await?;
+            self.tasks.check_template(*owner, &mut task).await?;
         }
 
         Ok(Submission {

@@ -52,7 +52,7 @@ pub struct CheckpointTierView {
     pub age_s: u64,
 }
 
-/// What to change when a single task runs again. An array takes none of these.
+/// What to change when a task runs again. In an array, the changes apply to each element that starts from then on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RetryRequest {

@@ -27,6 +27,12 @@ pub struct DocumentView {
     /// The SHA-256 that the upload of an input file has stated, by the file's list name.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub stated_sha256: std::collections::BTreeMap<String, String>,
+    /// The address of each input that another task returned, as `task:ID/OUTPUT`, by the input's path.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub task_inputs: std::collections::BTreeMap<String, String>,
+    /// The ids of the tasks that it waited for or resumed, and of those that wrote its datasets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parents: Vec<String>,
 }
 
 /// A task document to validate.

@@ -11,6 +11,7 @@ pub mod purchase;
 pub mod quote;
 pub mod regions;
 pub mod report;
+pub mod sweep;
 pub mod table;
 pub mod ticket;
 pub mod usage;

@@ -19,6 +19,8 @@ pub const NAME_SEPARATOR: char = '~';
 /// What a caller will do with the task that it names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Intent {
+    /// Anything but the following.
+    Use,
     /// Cancel it.
     Stop,
     /// Delete its results.

@@ -31,7 +31,7 @@ const TOKENS: Collection = Collection {
 pub enum TokenCommand {
     /// Creates an API token and prints it, once. With --project, it works only in that project.
     #[command(after_help = "Examples:\n  causeway token create --user alice\n  \
-        causeway token create --user ci --name nightly --project vision --permissions view,submit --ttl 30d")]
+        causeway token create --user ci --name nightly --project vision --permissions view,submit,logs,outputs --ttl 30d")]
     Create {
         /// The user that it acts as. Default: yourself.
         #[arg(long, value_name = "NAME")]

@@ -159,8 +159,11 @@ impl Restrictions {
 pub struct PutArgs {
     /// The dataset's name.
     name: DatasetRef,
-    /// The folder or file. With `task:TASK/OUTPUT`, an output of an ended task, which is not transferred.
+    /// The folder or file. With `task:TASK/OUTPUT`, an output of a task that succeeded, which is not transferred.
     source: PathBuf,
+    /// Also accept a task that failed or was cancelled, whose outputs may be incomplete.
+    #[arg(long)]
+    partial: bool,
     /// Keep it in this many regions; others than this one may charge. Default: as the task or the previous version, or 2.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=3))]
     copies: Option<u8>,
@@ -217,9 +220,10 @@ fn path(dataset: &impl ToString) -> String {
 pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliError> {
     let (client, output) = (context.client()?, &context.output);
     match command {
-        DataCommand::Put(PutArgs { name, source, copies, restrictions, follow_links, dry_run }) => {
+        DataCommand::Put(PutArgs { name, source, partial, copies, restrictions, follow_links, dry_run }) => {
             let mut new = restrictions.request();
             new.copies = copies;
+            new.partial = partial;
             new.from = source.to_str().filter(|text| text.starts_with("task:") && !source.exists()).map(str::to_owned);
 
             let mut folder = None;

@@ -15,6 +15,7 @@ use node_api::members::MemberView;
 use node_api::services::parse_service;
 use node_api::tasks::DocumentError;
 use node_api::tasks::regions::{check_regions, known_regions, named_regions};
+use node_api::tasks::sweep::check_sweep;
 use serde_json::json;
 
 /// Reads a document.
@@ -136,6 +137,7 @@ async fn field_errors(source: &str, parsed: &mut ParsedTask, context: &Context) 
     }
 
     let mut errors = checked.err().unwrap_or_default();
+    errors.extend(check_sweep(&parsed.document).err());
     if dictionary::published().is_none() {
         let own_codes = unknown_chip_codes(&parsed.document);
         let may_be_published = |error: &FieldError| {

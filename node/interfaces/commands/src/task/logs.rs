@@ -5,7 +5,7 @@ use super::follow::{Subscription, follow};
 use super::status_line::StatusLine;
 use crate::client::Client;
 use crate::exit::{CliError, Exit};
-use crate::output::{ignore_closed_pipe, print_stream};
+use crate::output::{Format, ignore_closed_pipe, print_stream};
 use crate::reply::Reply;
 use crate::terminal::LogFilter;
 use consensus_core::negotiation::NOT_UPGRADED;
@@ -18,6 +18,8 @@ use std::time::Duration;
 const UNKNOWN_TIME: &str = "-                       ";
 /// The event id that precedes the log of a task's first run.
 const START: &str = "start:0:0";
+/// The most that is held back of a line of an array's element.
+const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// Selects a task's logs and how to print them.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
@@ -73,6 +75,25 @@ pub(crate) async fn print_logs(
     Ok(())
 }
 
+/// Like [`print_logs`] for an element of an array. It prints only whole lines, so that those of others can come between.
+pub(super) async fn print_element_log(
+    task: &TaskClient<'_>,
+    index: u32,
+    options: LogOptions,
+    spares_stdout: bool,
+    limit: Option<Duration>,
+) -> Result<(), CliError> {
+    let mut printer = Printer { index: Some(index), spares_stdout, ..Printer::new(options, false, &task.line) };
+    let copied = copy(task, options, limit, &mut printer).await;
+
+    for to_stderr in [false, true] {
+        if !printer.sinks[usize::from(to_stderr)].unfinished.is_empty() {
+            printer.write(to_stderr, None, b"\n")?;
+        }
+    }
+    copied
+}
+
 /// The node has only an earlier copy, or none, of a log in a region that has yet to be upgraded.
 async fn warn_of_late_provider(task: &TaskClient<'_>) {
     if let Ok(status) = task.status().await
@@ -84,14 +105,15 @@ async fn warn_of_late_provider(task: &TaskClient<'_>) {
 }
 
 /// Follows both streams of a task that is being waited for, and ends their last lines. If the reader of standard output
-/// leaves, standard error is still shown.
+/// leaves, standard error is still shown. If the command will print data for a program, both go to standard error.
 pub(super) async fn show_until_end(
     task: &TaskClient<'_>,
     limit: Option<Duration>,
     tail: Option<u32>,
 ) -> Result<(), CliError> {
     let options = LogOptions { follow: true, tail, ..LogOptions::default() };
-    let mut printer = Printer::new(options, true, &task.line);
+    let spares_stdout = !matches!(task.output.format, Format::Table | Format::Wide);
+    let mut printer = Printer { spares_stdout, ..Printer::new(options, true, &task.line) };
     let copied = copy(task, options, limit, &mut printer).await;
     for to_stderr in [false, true] {
         if !printer.sinks[usize::from(to_stderr)].at_line_start {
@@ -267,6 +289,10 @@ struct Printer<'a> {
     options: LogOptions,
     /// Whether the command waits for the task. It then shows all runs, and outlives the reader of standard output.
     is_waiting: bool,
+    /// Whether both streams go to standard error.
+    spares_stdout: bool,
+    /// For an element of an array, the index that begins each line.
+    index: Option<u32>,
     /// Standard output and standard error.
     sinks: [Sink; 2],
     has_printed: bool,
@@ -276,20 +302,47 @@ struct Sink {
     /// Set for a terminal.
     filter: Option<LogFilter>,
     at_line_start: bool,
+    /// The beginning of an element's current line.
+    unfinished: Vec<u8>,
+}
+
+impl Sink {
+    /// Returns the lines that `bytes` completes, each after `index`. A very long one is broken.
+    fn whole_lines(&mut self, index: u32, bytes: &[u8]) -> Vec<u8> {
+        self.unfinished.extend_from_slice(bytes);
+        if self.unfinished.len() > LINE_BYTES_MAX && !self.unfinished.contains(&b'\n') {
+            self.unfinished.push(b'\n');
+        }
+
+        let end = self.unfinished.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+        with_prefix(&format!("[{index}]"), true, self.unfinished.drain(..end).as_slice())
+    }
 }
 
 impl<'a> Printer<'a> {
     fn new(options: LogOptions, is_waiting: bool, line: &'a StatusLine) -> Self {
-        let sinks = [std::io::stdout().is_terminal(), std::io::stderr().is_terminal()]
-            .map(|is_terminal| Sink { filter: is_terminal.then(LogFilter::default), at_line_start: true });
+        let sinks = [std::io::stdout().is_terminal(), std::io::stderr().is_terminal()].map(|is_terminal| Sink {
+            filter: is_terminal.then(LogFilter::default),
+            at_line_start: true,
+            unfinished: Vec::new(),
+        });
         let is_piped = crate::system::stdout_metadata().is_ok_and(|meta| crate::system::is_pipe(&meta));
         let shares_terminal = is_piped && sinks[1].filter.is_some();
-        Self { line, shares_terminal, options, is_waiting, sinks, has_printed: false }
+        Self {
+            line,
+            shares_terminal,
+            options,
+            is_waiting,
+            spares_stdout: false,
+            index: None,
+            sinks,
+            has_printed: false,
+        }
     }
 
     fn print(&mut self, stream: &str, at: Option<&str>, bytes: &[u8]) -> Result<(), CliError> {
         self.has_printed = true;
-        let to_stderr = stream == "stderr" && !self.options.merge && !self.options.stderr;
+        let to_stderr = self.spares_stdout || (stream == "stderr" && !self.options.merge && !self.options.stderr);
         self.write(to_stderr, self.options.timestamps.then(|| at.unwrap_or(UNKNOWN_TIME)), bytes)
     }
 
@@ -302,6 +355,8 @@ impl<'a> Printer<'a> {
         let prefixed = prefix.map(|prefix| with_prefix(prefix, sink.at_line_start, bytes));
         sink.at_line_start = bytes.last().map_or(sink.at_line_start, |byte| *byte == b'\n');
         let bytes = prefixed.as_deref().unwrap_or(bytes);
+        let lines = self.index.map(|index| sink.whole_lines(index, bytes));
+        let bytes = lines.as_deref().unwrap_or(bytes);
         let filtered = sink.filter.as_mut().map(|filter| filter.filter(bytes));
         let bytes = filtered.as_deref().unwrap_or(bytes);
         if sink.filter.is_some() {
@@ -326,4 +381,19 @@ fn with_prefix(prefix: &str, at_line_start: bool, bytes: &[u8]) -> Vec<u8> {
         prefixed.extend_from_slice(line);
     }
     prefixed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_elements_line_is_printed_whole_and_after_its_index() {
+        let mut sink = Sink { filter: None, at_line_start: true, unfinished: Vec::new() };
+
+        assert_eq!(sink.whole_lines(3, b"one\ntw"), b"[3] one\n");
+        assert_eq!(sink.whole_lines(3, b"o"), b"");
+        assert_eq!(sink.whole_lines(3, b"\nthree\n"), b"[3] two\n[3] three\n");
+        assert!(sink.whole_lines(3, &vec![b'x'; LINE_BYTES_MAX + 1]).ends_with(b"x\n"));
+    }
 }

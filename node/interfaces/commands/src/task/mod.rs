@@ -1,5 +1,6 @@
 //! `task`: validates, plans, submits and inspects tasks, and retrieves their results.
 
+mod array_logs;
 mod arrays;
 pub(crate) mod attach;
 pub(crate) mod checkpoint;
@@ -19,6 +20,7 @@ mod inherit;
 pub(crate) mod logs;
 mod named;
 mod overview;
+mod permissions;
 pub(crate) mod places;
 pub(crate) mod purchase;
 mod raise;
@@ -219,7 +221,8 @@ pub enum TaskCommand {
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Prints a task's standard output and standard error, each on this program's stream of the same name.
+    /// Prints a task's standard output and standard error, each on this program's stream of the same name. For an
+    /// array, it prints those of all elements, with the index before each line.
     #[command(
         after_help = "Examples:\n  causeway task logs -f ID\n  causeway task logs ID --merge --tail 20 --timestamps\n  causeway task logs ID --run 1"
     )]
@@ -300,6 +303,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             overview::complete(&client, &mut task).await;
             overview::await_receipt(&client, &mut task).await;
             show_status(&output.refreshed(), &task)?;
+            array_logs::show_first_failure(context, &task).await;
             if output.format == Format::Table {
                 overview::warn_of_provisional_cost(output, &task);
             }
@@ -334,7 +338,13 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
         TaskCommand::Verify { file } => verify(context, &file).await?,
         TaskCommand::Audit { digest, list } => audit(context, digest, &list).await?,
         TaskCommand::Logs { id, options } => {
-            logs::print_logs(&TaskClient::open(context, &id)?, options, context.limit()).await?;
+            // Only elements have logs, so the node refuses that of an array.
+            match logs::print_logs(&TaskClient::open(context, &id)?, options, context.limit()).await {
+                Err(CliError::Problem(_)) if is_array(context, &id).await => {
+                    Box::pin(array_logs::print(context, &id, options)).await?;
+                }
+                printed => printed?,
+            }
         }
         TaskCommand::Cancel { id, wait, yes } => {
             let client = TaskClient::open(context, &id)?;
@@ -496,9 +506,9 @@ fn verdict(task: &TaskView) -> Result<Exit, CliError> {
     Err(CliError::TaskFailed(format!("{} {}", end_text(task), advice.trim_start())))
 }
 
-/// Completes the commands that a reason's advice names. An array has no log, but its first failed element does.
+/// Completes the commands that a reason's advice names. For an array, they name its first failed element.
 fn with_commands(advice: &str, task: &TaskView) -> String {
-    let failed = task.array.as_ref().and_then(|array| array.failed_indices.as_ref()?.split([',', '-']).next());
+    let failed = array_logs::first_failed(task);
     let id = failed.map_or_else(|| task.short_id.clone(), |index| format!("{}.{index}", task.short_id));
 
     let complete =

@@ -141,18 +141,26 @@ async fn add_chips(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
     }
 }
 
-/// For a table, adds the task's metrics, its commit, and when its results expire.
-async fn add_row(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
+/// Adds the fields of the task's row in the table of runs and, for a table, their texts.
+pub(super) async fn add_row(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
+    let Ok(row) = Reply::<TaskRow>::parse(part(client, "/row").await) else { return };
+
+    // The row was read later, and must not change the state on which the command has acted.
+    let own = json!(row.task);
+    for (field, value) in row.json.as_object().into_iter().flatten() {
+        if own.get(field).is_none() && task.json.get(field).is_none() {
+            task.json[field] = value.clone();
+        }
+    }
     if !matches!(client.output.format, Format::Table | Format::Wide) {
         return;
     }
-    let Ok(row) = serde_json::from_value::<TaskRow>(part(client, "/row").await) else { return };
 
     let metric = |(name, number): (&String, &f64)| format!("{name}={}", super::table::number_text(*number));
     task.json["metrics_text"] = json!(row.metrics.iter().map(metric).collect::<Vec<_>>().join(" "));
     task.json["commit_text"] = json!(row.git_commit.as_deref().map(super::table::commit_text));
 
-    let expiry = row.results_expire_at.and_then(|at| at.parse::<Timestamp>().ok());
+    let expiry = row.results_expire_at.as_ref().and_then(|at| at.parse::<Timestamp>().ok());
     let unfetched: Vec<_> = row.unfetched.iter().map(|kind| kind.in_words()).collect();
     let waiting = (!unfetched.is_empty()).then(|| format!("not before the download of its {}", unfetched.join(", ")));
     task.json["expiry_text"] =

@@ -107,6 +107,7 @@ pub(super) async fn run(context: &Context, arguments: RetryArgs) -> Result<Exit,
         output.say(format!("task {id} runs again as {}, from {start}", task.id));
     } else if wait && !logs && folder.is_none() {
         let task = super::wait_for_end(&TaskClient::open(context, &id)?, context.limit(), false).await?;
+        super::array_logs::show_first_failure(context, &task).await;
         super::overview::print_plain(&output.refreshed(), &task)?;
         return super::verdict(&task);
     }

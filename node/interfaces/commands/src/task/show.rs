@@ -46,10 +46,12 @@ pub(crate) const CANDIDATES: &[Column] = &[
     column("SCORE", "score", Kind::Text),
 ];
 
-/// The command that accepts a plan of the document `file`. It has a placeholder if the document is not in a file.
+/// The command that accepts a plan of the document `file`. It has a placeholder if the document is not in a file. The
+/// plan of an array or of a task that must wait holds nothing, and cannot be submitted.
 pub(crate) fn accept_command(file: &str, plan: &PlanView) -> String {
     let path = shlex::try_quote(file).ok().filter(|_| !matches!(file, "" | "-"));
-    format!("causeway task run {} --plan {}", path.as_deref().unwrap_or("FILE"), plan.id)
+    let run = format!("causeway task run {}", path.as_deref().unwrap_or("FILE"));
+    if plan.held_for_s == 0 { run } else { format!("{run} --plan {}", plan.id) }
 }
 
 /// Formats a plan of the document `file`: every offer, every refusal, and the outcome.
@@ -71,7 +73,9 @@ pub(crate) fn plan_text(output: &Output, plan: &PlanView, file: &str) -> Result<
     let is_project_limit = |reason: &&ReasonView| {
         reason.code == "quota_exceeded" || (reason.code == "budget_exceeded" && reason.detail.contains("project "))
     };
-    let line = if plan.feasible {
+    let line = if plan.feasible && held == 0 {
+        format!("\nPlan {id}: would place, decided in {took} ms\nTo run it: {}\n", accept_command(file, plan))
+    } else if plan.feasible {
         let take = format!("To run it as planned: {}", accept_command(file, plan));
         format!("\nPlan {id}: would place, decided in {took} ms, held for {held} s\n{take}\n")
     } else if let Some(quota) = plan.reason.as_ref().filter(is_project_limit) {

@@ -5,7 +5,7 @@ use super::failover::TaskClient;
 use super::files::{LinkArgs, SavedState, check_target, fetch_outputs_since, is_stdout, read_inputs, warn_of_missing};
 use super::follow::{Logs, wait_showing};
 use super::work::WorkArgs;
-use super::{COLUMNS, show_plan, verdict};
+use super::{COLUMNS, permissions, show_plan, verdict};
 use crate::client::{Client, Extra};
 use crate::exit::{CliError, Exit};
 use crate::output::{Format, Output};
@@ -13,6 +13,7 @@ use crate::{Context, Reply, spending};
 use clap::Args;
 use cpi::task::TaskDocument;
 use cpi::units::DurationText;
+use node_api::access::Permission;
 use node_api::members::MemberView;
 use node_api::problem::Code;
 use node_api::quotes::QuoteView;
@@ -120,15 +121,16 @@ pub(super) async fn submit(
     context: &Context,
     mut spec: TaskDocument,
     file: &str,
-    arguments: SubmitOptions,
+    mut arguments: SubmitOptions,
 ) -> Result<Exit, CliError> {
     let output = &context.output;
     arguments.output.as_deref().map(check_target).transpose()?;
     // With the user's key, the task may be from an earlier submission.
     let submitted = arguments.idempotency_key.is_none().then(SystemTime::now);
-    let git_commit = super::git::commit_of(&code_folder(&spec, file));
+    let code_folder = code_folder(&spec, file);
     let environment_file = environment_file(&spec, file);
     let mut inputs = read_inputs(&mut spec, file, arguments.links, arguments.saved, output)?;
+    let git_commit = super::git::commit_of(&code_folder, &|path| inputs.sends_as_code(&spec, path));
     inputs.restore_times(&mut spec, arguments.plan.as_deref());
     let client = context.client()?;
     let origin = own_member(&client).await?;
@@ -143,6 +145,8 @@ pub(super) async fn submit(
         show_plan(output, &plan, file)?;
         return Ok(Exit::Ok);
     }
+
+    check_permissions(context, &client, &mut arguments).await?;
 
     let key = arguments.idempotency_key.clone().unwrap_or_else(|| new_key(origin.as_ref()));
     if arguments.has_default_name {
@@ -210,6 +214,33 @@ pub(super) async fn submit(
     follow_submitted(context, client, task, arguments, submitted).await
 }
 
+/// Refuses to start a task whose outputs this command could not download, and leaves out a log that it could not read.
+async fn check_permissions(context: &Context, client: &Client, arguments: &mut SubmitOptions) -> Result<(), CliError> {
+    let downloads = arguments.wait && arguments.output.is_some();
+    if !downloads && !arguments.logs {
+        return Ok(());
+    }
+
+    let Some(rights) = permissions::rights_of_caller(client).await else { return Ok(()) };
+    let project = context.project().unwrap_or_else(|| permissions::default_project(&rights).to_owned());
+    let held = rights.in_project(&project);
+    // The submission reports this.
+    if !held.has(Permission::Submit) {
+        return Ok(());
+    }
+
+    if downloads {
+        permissions::check_downloads(&rights, &project)?;
+    }
+    if arguments.logs && !held.has(Permission::Logs) {
+        context
+            .output
+            .warn_always(&format!("the log is not shown: that needs the permission `logs` in project {project}"));
+        arguments.logs = false;
+    }
+    Ok(())
+}
+
 /// Prints an accepted task, or follows it and downloads its outputs. `submitted` is when its inputs were read, if known.
 pub(super) async fn follow_submitted(
     context: &Context,
@@ -275,7 +306,7 @@ fn explain_acceptance(output: &Output, task: &TaskView, shows_logs: bool) {
         output.say(format!("to come back to it: causeway attach {short}"));
     }
     if shows_logs && task.array.is_some() {
-        output.say(format!("each element has its own log: causeway task logs {short}.INDEX"));
+        output.say(format!("to follow the logs of its elements: causeway logs -f {short}"));
         output.say(format!("to compare the elements: causeway ps --array {short}"));
     }
 }
@@ -301,8 +332,9 @@ pub(super) async fn follow_to_end(
     };
 
     client.note_response();
-    let task = wait_showing(client, context.limit(), logs).await.inspect_err(explain_return)?;
+    let mut task = wait_showing(client, context.limit(), logs).await.inspect_err(explain_return)?;
     if task.state != "succeeded" {
+        super::array_logs::show_first_failure(context, &task).await;
         output.release_advice();
     }
     super::overview::report_end(client, &task).await;
@@ -326,6 +358,9 @@ pub(super) async fn follow_to_end(
     warn_of_missing(output, &task);
     super::report::show(client, &task).await;
     let output = output.refreshed();
+    if matches!(output.format, Format::Json | Format::Yaml) {
+        super::overview::add_row(client, &mut task).await;
+    }
     match output.format {
         _ if folder.as_deref().is_some_and(is_stdout) => {}
         Format::Table if task.array.is_none() && no_summary => {}

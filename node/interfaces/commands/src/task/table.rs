@@ -18,6 +18,7 @@ const METRICS_SHOWN: usize = 5;
 const PARAMETERS_CHARS_MAX: usize = 60;
 const COMMIT_CHARS: usize = 8;
 const HOUR_MS: f64 = 3_600_000.0;
+const TRUNCATED: &str = "only the newest 10000 tasks were sorted; narrow the list with --name or --state";
 
 /// Lists the tasks submitted at this node, newest first. --project narrows the list to one project.
 #[derive(Debug, Args)]
@@ -54,7 +55,7 @@ pub struct CompareArgs {
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
     /// Sort by name, state, chips, time, cost, commit, submitted, index, a metric or a parameter; -COLUMN puts the
-    /// largest first. With it, -o json has these columns too.
+    /// largest first. A metric ranks the elements of arrays too, and successful runs first.
     #[arg(long, value_name = "COLUMN", allow_hyphen_values = true)]
     pub(super) sort: Option<String>,
 }
@@ -68,24 +69,22 @@ pub(super) async fn run(context: &Context, arguments: TableArgs) -> Result<(), C
     query.extend([("state", state), ("name", name), ("region", placed_in), ("project", context.project())]);
     query.extend([("principal", user), ("array", array.clone())]);
 
-    let is_compared = compare.sort.is_some() || compare.service.is_some();
     let is_table = matches!(output.format, Format::Table | Format::Wide);
-    if is_table || is_compared {
-        let mut query = query.clone();
-        query.extend([("service", compare.service), ("order_by", compare.sort)]);
+    let has_sums = compare.sort.is_some() || compare.service.is_some() || array.is_some();
+    query.extend([("service", compare.service), ("order_by", compare.sort), ("sums", Some(has_sums.to_string()))]);
 
-        let has_sums = is_compared || array.is_some();
-        query.push(("sums", Some(has_sums.to_string())));
-
-        let page = client.list("/v1/tasks:table", query, list.all).await?;
-        if is_table {
-            return print(output, Reply::parse(page)?, has_sums);
-        }
-        return output.list(&page, COLUMNS, "id");
+    let mut page = client.list("/v1/tasks:table", query, list.all).await?;
+    if is_table {
+        return print(output, Reply::parse(page)?, has_sums);
     }
 
-    let page = client.list("/v1/tasks", query, list.all).await?;
-    output.list(&page, &task_columns(&page), "id")
+    if page["truncated"] == true {
+        output.warn_always(TRUNCATED);
+    }
+    if let Some(fields) = page.as_object_mut().filter(|_| !has_sums) {
+        fields.remove("sums");
+    }
+    output.list(&page, COLUMNS, "id")
 }
 
 pub(super) fn print(output: &Output, table: Reply<TaskTable>, has_sums: bool) -> Result<(), CliError> {
@@ -103,7 +102,7 @@ pub(super) fn print(output: &Output, table: Reply<TaskTable>, has_sums: bool) ->
         output.say(sums_text(&table.sums));
     }
     if table.truncated {
-        output.say("only the newest 10000 tasks were sorted; narrow the list with --name or --state");
+        output.say(TRUNCATED);
     }
     Ok(())
 }

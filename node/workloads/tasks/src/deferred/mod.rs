@@ -10,7 +10,7 @@ mod indices;
 mod loaded;
 mod task;
 
-pub(crate) use admissions::{ADMISSIONS, DeferredAdmission};
+pub(crate) use admissions::{ADMISSIONS, Amounts, DeferredAdmission};
 pub(crate) use budgets::micro_of;
 pub use budgets::{ArrayBudget, BudgetedArray};
 pub(crate) use task::{DeferredTask, Row};

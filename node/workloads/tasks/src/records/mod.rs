@@ -9,6 +9,7 @@ pub(crate) mod copies;
 mod escrow;
 pub(crate) mod holdings;
 mod labels;
+pub(crate) mod lineage;
 mod log_copies;
 mod notes;
 pub(crate) mod quotas;

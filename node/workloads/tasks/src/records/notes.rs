@@ -51,6 +51,7 @@ impl TaskRecords {
 
     pub(super) fn delete_notes(batch: &mut RecordBatch, task: &TaskId) {
         GIT_COMMITS.delete(batch, task);
+        super::lineage::LINEAGES.delete(batch, task);
         Self::delete_metrics(batch, task);
     }
 

@@ -9,6 +9,7 @@ use cpi::task::job::TaskDocument;
 use cpi::task::{FieldError, Format, ParsedTask, TaskDocumentError, parse_task, resolve_chips, validate_task};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::regions::{check_regions, known_regions, named_regions};
+use node_api::tasks::sweep::check_sweep;
 use node_api::tasks::{DocumentError, DocumentText, DocumentView, Validation};
 use node_http::extract::{Json, Path, Service};
 use node_http::state::AppState;
@@ -80,6 +81,7 @@ impl DocumentBody {
         let as_written = |error: FieldError| FieldError { field: parsed.places.locate(&error.field).0, ..error };
         validate_task(&spec, &dictionary).map_err(|errors| errors.into_iter().map(as_written).collect::<Vec<_>>())?;
         check_named_regions(state, &spec)?;
+        check_sweep(&spec).map_err(|error| vec![error])?;
         if spec.job.workdir.is_some() {
             return Err(ApiError::field(node_api::problem::FieldError::new("workdir", NO_WORKDIR)));
         }
@@ -111,6 +113,7 @@ fn field_errors(state: &AppState, service: &TaskService, spec: &TaskDocument) ->
         Err(other) => vec![error(String::new(), other.to_string())],
     };
     errors.extend(check_named_regions(state, spec).err().unwrap_or_default());
+    errors.extend(check_sweep(spec).err());
     errors.extend(spec.job.workdir.iter().map(|_| error("workdir".to_owned(), NO_WORKDIR.to_owned())));
     let local = spec.inputs.iter().enumerate().filter(|(_, input)| input.digest.is_none());
     errors.extend(local.map(|(at, _)| error(format!("inputs[{at}].digest"), NO_DIGEST.to_owned())));
@@ -210,5 +213,9 @@ pub async fn document(
     let document = crate::checkpoints::ResumeSource::removed_from(&document).into_owned();
 
     let stated_sha256 = service.sha256_names(document.inputs.iter().filter_map(|input| input.digest))?;
-    Ok(Json(DocumentView { yaml: yaml_of(&document), document, stated_sha256 }))
+
+    let lineage = service.lineage(id)?;
+    let parents = lineage.parents().iter().map(ToString::to_string).collect();
+    let task_inputs = lineage.task_inputs;
+    Ok(Json(DocumentView { yaml: yaml_of(&document), document, stated_sha256, task_inputs, parents }))
 }

@@ -26,5 +26,6 @@ pub async fn task(
     let spec = body.parse(&state)?;
     let Service(service) = service?;
 
+    let spec = service.with_known_tasks(owner, spec).await;
     Ok(Json(service.estimate_submission(&owner, &spec).await?))
 }

@@ -47,7 +47,7 @@ macro_rules! filters {
             pub(crate) async fn filters(self, app: &AppState, caller: &Caller) -> Result<(TaskQuery, Search), ApiError> {
                 let Self { state, principal, project, name, region, q, submitted_after, submitted_before, array, .. } = self;
                 let array = match array {
-                    Some(text) => Some(app.service::<Arc<TaskService>>()?.resolve_visible(&text, caller.rights(), project.as_deref()).await?),
+                    Some(text) => Some(app.service::<Arc<TaskService>>()?.resolve_visible(&text, caller, project.as_deref()).await?),
                     None => None,
                 };
                 let viewer = (!caller.rights().everywhere(Permission::View)).then(|| caller.rights().clone());
@@ -56,6 +56,7 @@ macro_rules! filters {
                     from_ms: unix_ms("submitted_after", submitted_after)?,
                     until_ms: unix_ms("submitted_before", submitted_before)?,
                     array,
+                    has_elements: false,
                 };
                 Ok((TaskQuery { state, principal, project, name, region, viewer, ..TaskQuery::default() }, search))
             }
@@ -83,6 +84,7 @@ filters!(TableQuery {
     pub sums: Option<bool>,
     /// `name`, `state`, `chips`, `time`, `cost`, `commit`, `submitted`, `index`, `metrics.NAME`, `parameters.NAME`, or
     /// the name of a metric or parameter alone. A leading `-` puts the largest first. Default: the newest first.
+    /// A metric or a parameter lists the elements of arrays in their place, and a metric puts successful runs first.
     pub order_by: Option<String>,
     /// Items in the page, 1 to 1000. Default 50.
     #[param(minimum = 1, maximum = 1000, default = 50)]

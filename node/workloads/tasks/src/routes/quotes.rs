@@ -81,8 +81,9 @@ pub async fn quote_task(
     let checkpoint = query.checkpoint.as_deref();
     let action = submission(&owner, &spec, earlier, checkpoint);
 
-    resume(&service, &creator.caller, owner.project, earlier, checkpoint, &mut spec).await?;
+    resume(&service, &creator.caller, owner, earlier, checkpoint, &mut spec).await?;
     service.resolve_names(owner.project, &mut spec).await?;
+    let spec = service.with_known_tasks(owner, spec).await;
     let hidden = hidden_inputs(&state, &creator.caller, &spec).await?;
 
     // A plan's task begins a job of its own.

@@ -132,7 +132,7 @@ pub async fn submit(
     if earlier.is_some() && plan.is_some() {
         return Err(ApiError::parameter("resume", "cannot be combined with a plan"));
     }
-    let job = resume(&service, &creator.caller, owner.project, earlier, checkpoint, &mut spec).await?;
+    let job = resume(&service, &creator.caller, owner, earlier, checkpoint, &mut spec).await?;
     service.resolve_names(owner.project, &mut spec).await?;
     let has_environment = spec.job.environment.is_some();
     let mut warnings = warnings_of(&spec);
@@ -182,15 +182,15 @@ pub async fn submit(
 pub(super) async fn resume(
     service: &Arc<TaskService>,
     caller: &Caller,
-    project: &str,
+    owner: Owner<'_>,
     earlier: Option<&str>,
     checkpoint: Option<&str>,
     spec: &mut TaskDocument,
 ) -> Result<Option<JobId>, ApiError> {
     match (earlier, checkpoint) {
         (Some(task), selector) => {
-            caller.require(Permission::Outputs, Some(project))?;
-            service.resume(project, task, selector, spec).await
+            caller.require(Permission::Outputs, Some(owner.project))?;
+            service.resume(owner, task, selector, spec).await
         }
         (None, Some(_)) => Err(ApiError::parameter("checkpoint", "needs `resume`")),
         (None, None) => Ok(None),
@@ -259,6 +259,7 @@ pub async fn plan(
     let owner = owner?;
     let Service(service) = service?;
     service.resolve_names(owner.project, &mut spec).await?;
+    let spec = service.with_known_tasks(owner, spec).await;
 
     let hidden = hidden_inputs(&state, &creator.caller, &spec).await?;
     Ok(Json(service.plan_in(owner, spec, &hidden).await?))

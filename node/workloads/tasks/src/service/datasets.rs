@@ -3,6 +3,8 @@
 
 use super::classification::residency_of;
 use super::deferred::driver::stored_document;
+use super::lineage::{ChainVersion, references};
+use super::names::Scope;
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
 use async_trait::async_trait;
@@ -95,10 +97,6 @@ fn invalid(path: &str, message: String) -> TaskError {
     TaskError::Invalid(vec![FieldError { field: format!("inputs.{path}"), message, nearest: None }])
 }
 
-fn writes(spec: &TaskDocument, name: &str) -> bool {
-    spec.job.dataset_outputs.iter().any(|output| output.to.parse::<DatasetRef>().is_ok_and(|to| to.name == name))
-}
-
 /// The areas and classifications that bind a task: its own, and those of its datasets. `None` if no area is left.
 pub fn restrictions_of(spec: &TaskDocument) -> Option<(Vec<String>, Vec<String>)> {
     let mut areas = spec.placement.residency.clone();
@@ -124,19 +122,33 @@ impl TaskService {
         self.datasets.get().ok_or_else(starting)
     }
 
-    /// Gives each dataset of `spec` its version and facts. The latest version of a dataset that an open dependency writes
-    /// is left for a second call, once that has ended.
+    /// Gives each dataset of `spec` its version and facts. A name alone means the version that the task's own chain writes,
+    /// or else the latest. One that the chain has not written is left for a second call, once the dependencies have ended.
     pub(crate) async fn pin_datasets(&self, project: &str, spec: &mut TaskDocument) -> Result<(), TaskError> {
         if spec.job.datasets.is_empty() && spec.job.dataset_outputs.is_empty() {
             return Ok(());
         }
-        let (catalogue, awaited) = (self.catalogue()?, self.open_dependencies(project, spec).await);
+        let catalogue = self.catalogue()?;
+        let dependencies = self.known_dependencies(project, spec).await;
+
         for input in &mut spec.job.datasets {
-            let dataset: DatasetRef = input.from.parse().map_err(|why| invalid(&input.path, why))?;
+            let mut dataset: DatasetRef = input.from.parse().map_err(|why| invalid(&input.path, why))?;
             input.pinned = None;
-            if dataset.version.is_none() && awaited.iter().any(|other| writes(other, &dataset.name)) {
-                continue;
+            if dataset.version.is_none() {
+                match self.version_in_chain(project, &dataset, &dependencies).await? {
+                    ChainVersion::NoWriter => {}
+                    ChainVersion::Unwritten => continue,
+                    ChainVersion::Written(version) => dataset.version = Some(version),
+                    ChainVersion::Missing { writer } => {
+                        let why = format!(
+                            "the earlier task {writer} left no version of {dataset}, or that was deleted; to read another, \
+                             name it: `causeway data list {dataset}` shows the versions"
+                        );
+                        return Err(invalid(&input.path, why));
+                    }
+                }
             }
+
             let Some((version, pinned)) = catalogue.resolve(project, &dataset).await.map_err(TaskError::Refused)?
             else {
                 let hint = match dataset.version {
@@ -163,21 +175,15 @@ impl TaskService {
         Ok(())
     }
 
-    /// The documents of the tasks that `spec` waits for. A name that cannot be resolved is reported later.
-    async fn open_dependencies(&self, project: &str, spec: &TaskDocument) -> Vec<TaskDocument> {
-        let job = &spec.job;
-        let mut names: Vec<String> = [job.after.clone(), job.after_any.clone()].concat();
-        names.extend(job.task_inputs.iter().map(|input| input.task.clone()));
-        let mut open = Vec::new();
+    /// The tasks of `project` that `spec` waits for. A name that cannot be resolved is reported elsewhere.
+    async fn known_dependencies(&self, project: &str, spec: &TaskDocument) -> Vec<TaskId> {
+        let names: BTreeSet<&str> = references(spec).collect();
+
+        let mut known = Vec::new();
         for name in names {
-            let project = project.to_owned();
-            if let Ok(id) = self.resolve(&name, move |of| of == project).await
-                && self.get(id).is_ok_and(|task| task.ended_at.is_none())
-            {
-                open.extend(self.document(id).and_then(|document| stored_document(&document)).ok());
-            }
+            known.extend(self.resolve(name, Scope::of_project(project)).await.ok());
         }
-        open
+        known
     }
 
     pub(super) async fn expect_dataset_outputs(&self, task: TaskId, spec: &TaskDocument) -> Result<(), TaskError> {

@@ -132,12 +132,11 @@ fn agreed_price(task: &TaskEntry, spec: &TaskDocument) -> Option<ListPrice> {
 impl TaskService {
     /// Gives a task's stored document the `max_runtime` to which the task was extended.
     pub(crate) fn apply_extension(&self, id: TaskId, spec: &mut TaskDocument) -> Result<(), TaskError> {
-        let limit_ms = match self.read_model().task(id)? {
-            Some(task) => Some(task.custody.facts.max_runtime_ms(&task.record.need)),
-            None => self.deferred_admission(id)?.and_then(|admission| admission.max_runtime_ms),
-        };
-
-        spec.max_runtime.ms = limit_ms.unwrap_or(spec.max_runtime.ms);
+        if let Some(task) = self.read_model().task(id)? {
+            spec.max_runtime.ms = task.custody.facts.max_runtime_ms(&task.record.need);
+        } else if let Some(admission) = self.deferred_admission(id)? {
+            admission.amounts().apply_to(spec);
+        }
         Ok(())
     }
 
@@ -159,7 +158,8 @@ impl TaskService {
             return Err(conflict(format!("task {id} was submitted to {}: extend it there", view.origin)));
         }
         if view.array.is_some() {
-            let hint = "Extend each element by its own id, which `causeway task status` lists.";
+            let hint =
+                format!("Extend each open element: `causeway ps --array {} --state open` lists them.", view.short_id);
             return Err(conflict(format!("task {id} is an array")).hint(hint));
         }
         if view.ended_at.is_some() {

@@ -25,8 +25,10 @@ pub(crate) struct Search {
     pub from_ms: Option<i64>,
     /// The submission time must be before this one.
     pub until_ms: Option<i64>,
-    /// List the elements of this array. Without it, arrays are listed and their elements are not.
+    /// List only the elements of this array.
     pub array: Option<TaskId>,
+    /// List the elements of all arrays too, which are otherwise left out.
+    pub has_elements: bool,
 }
 
 impl TaskService {
@@ -126,6 +128,11 @@ impl TaskService {
                 visit(id, state, labels);
             }
         });
+        if search.has_elements {
+            self.read_model().search(wanted, visit);
+            return Ok(());
+        }
+
         let elements = self.deferred().elements();
         let skip_elements = |id| array_of(self.read_model(), id).unwrap_or(id);
         self.read_model().search_skipping(wanted, skip_elements, |id, state, labels| {

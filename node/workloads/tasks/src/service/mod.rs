@@ -21,6 +21,7 @@ pub mod extension;
 pub mod holdings;
 mod ids;
 pub(crate) mod inputs;
+mod lineage;
 pub(crate) mod list;
 pub(crate) mod logs;
 mod lookup;

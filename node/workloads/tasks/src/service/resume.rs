@@ -2,6 +2,7 @@
 
 use super::continuation::{ElementPast, PastStart};
 use super::deferred::driver::stored_document;
+use super::names::Scope;
 use super::{TaskError, TaskService};
 use crate::checkpoints::{ResumeSource, TaskCheckpoints, internal, position, view};
 use consensus_base::shared::Shared;
@@ -10,6 +11,7 @@ use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
 use cpi::task::job::{JobId, Sweep};
+use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::checkpoint::{CheckpointTierView, TaskCheckpointList};
 use node_api::time::{now_ms, rfc3339};
@@ -72,17 +74,16 @@ impl TaskService {
         }
     }
 
-    /// Makes `spec` start from a checkpoint of the task of `project` that `name` stands for. Returns the job that it
+    /// Makes `spec` start from a checkpoint of the task that `name` stands for. Returns the job that it
     /// continues, or `None` if each of its elements continues its own.
     pub(crate) async fn resume(
         &self,
-        project: &str,
+        owner: Owner<'_>,
         name: &str,
         selector: Option<&str>,
         spec: &mut TaskDocument,
     ) -> Result<Option<JobId>, ApiError> {
-        let project = project.to_owned();
-        let task = self.resolve(name, move |of| of == project).await?;
+        let task = self.resolve(name, Scope::of_owner(owner)).await?;
         let source = stored_document(&self.document(task)?)?;
         let missing = || ApiError::new(Code::NotFound, format!("task {task} has no checkpoint to resume from"));
         spec.job.own_shards |= spec.job.checkpoint.is_none() && source.job.own_shards;

@@ -6,10 +6,11 @@
 //! ```
 //!
 //! The origin decides, in [`sweep`]. Other regions follow its `verdicts`. `left_behind` brings those files to the origin,
-//! and `space` makes room and refuses work when the store fills up.
+//! `recipes` keeps what made a dataset, and `space` makes room and refuses work when the store fills up.
 
 mod fetches;
 mod left_behind;
+mod recipes;
 pub(crate) mod space;
 mod verdicts;
 
@@ -273,12 +274,27 @@ pub fn sweep(
     // The results of an array's elements are kept as long as if they had ended with it.
     let recent = read_model.deferred().needed(results_before);
     super::holdings::apply_keeps(read_model, now_ms)?;
-    let kept = read_model.records().kept_by_owners(now_ms)?;
+    let mut kept = read_model.records().kept_by_owners(now_ms)?;
+    let in_recipes = recipes::tasks_in_recipes(read_model)?;
+    lock(&read_model.retention().reduced).retain(|id| in_recipes.contains(id));
+
     for id in
         store.tasks_pinned_before(results_before).into_iter().filter(|id| !recent.contains(*id) && !kept.contains(id))
     {
+        // An operator's fixed limit applies to all files.
+        let keeps_inputs = keeps_unfetched && in_recipes.contains(&id);
+        if keeps_inputs && results.is_reduced(id) {
+            continue;
+        }
+
+        let is_unneeded =
+            results.expire(id, results_before, now_ms).and_then(|is_over| match is_over && keeps_inputs {
+                true => results.reduce_to_recipe(id).map(|()| false),
+                false => Ok(is_over),
+            });
+
         // One task with a damaged report must not hold up the others.
-        match results.expire(id, results_before, now_ms) {
+        match is_unneeded {
             Ok(false) => {}
             Ok(true) => {
                 store.unpin(PinOwner::Task(id))?;
@@ -288,6 +304,8 @@ pub fn sweep(
             Err(error) => tracing::warn!(task_id = %id, %error, "failed to expire the results of a task"),
         }
     }
+
+    kept.extend(in_recipes);
 
     let keys_before = Timestamp(now_ms.saturating_sub(retention.keys_ms));
     read_model.records().forget_keys(keys_before)?;

@@ -3,11 +3,13 @@
 use super::deferred::driver::stored_document;
 use super::{NewTask, TaskError, TaskService};
 use crate::checkpoints::{ResumeSource, internal};
+use crate::deferred::{Amounts, ArrayBudget};
 use crate::spending::Reservation;
 use consensus_core::admission::TaskKind;
 use cpi::ids::TaskId;
 use cpi::task::TaskDocument;
 use cpi::task::job::JobId;
+use cpi::units::{ByteSize, DurationText};
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::quotes::{QuoteTerms, QuoteView, QuotedAction};
@@ -22,6 +24,8 @@ struct Retry {
     id: TaskId,
     task: TaskView,
     spec: TaskDocument,
+    /// What the request changes. `spec` has them.
+    changes: Amounts,
     /// `None` for an array or a waiting task, which keeps its id.
     new_task: Option<Successor>,
 }
@@ -55,7 +59,7 @@ impl TaskService {
     ) -> Result<TaskView, ApiError> {
         // Two requests at once must not both start the job.
         let _one = self.retry_lock.lock().await;
-        let Retry { id, task, spec, new_task } = self.prepare_retry(named, &request).await?;
+        let Retry { id, task, spec, changes, new_task } = self.prepare_retry(named, &request).await?;
 
         let Some(Successor { last, job }) = new_task else {
             self.check_origin(&task.project, &spec).await?;
@@ -70,7 +74,8 @@ impl TaskService {
 
             // The elements that run again get a new quote.
             if count > 0 {
-                let mut quote = self.admit_for_estimate(owner.project, &spec).await?.record.quote.unwrap_or_default();
+                let admitted = self.admit_for_estimate(owner.project, &spec).await?;
+                let mut quote = admitted.record.quote.unwrap_or_default();
                 reservation = self.approve(&owner, kind, &spec, &quote, count).await?;
 
                 // An open array's other elements keep what they were promised, which a raise may have lifted.
@@ -79,6 +84,10 @@ impl TaskService {
                     quote.raise_to(promised);
                 }
                 self.requote_deferred(id, quote).await?;
+
+                if changes != Amounts::default() {
+                    self.change_elements(id, &changes, ArrayBudget::of(&spec, &admitted.prices)).await?;
+                }
             }
 
             let retried = self.retry(&user, id).await?;
@@ -101,6 +110,7 @@ impl TaskService {
         if let Ok(Some(commit)) = records.git_commit(id) {
             records.put_git_commit(new_id, &commit);
         }
+        self.inherit_lineage(id, new_id)?;
         self.checkpoints()?.record_retry(last, new_id).await.map_err(internal)?;
         Ok(new)
     }
@@ -113,7 +123,7 @@ impl TaskService {
         named: TaskId,
         request: &RetryRequest,
     ) -> Result<QuoteView, ApiError> {
-        let Retry { id, task, spec, new_task } = self.prepare_retry(named, request).await?;
+        let Retry { id, task, spec, new_task, .. } = self.prepare_retry(named, request).await?;
         let owner = Owner { user, project: &task.project };
         if new_task.is_some() {
             return Ok(self.quote_task(action, owner, &spec, &[], false).await?);
@@ -169,14 +179,19 @@ impl TaskService {
         }
         let needs_build = self.renew_environment(&task.project, &mut spec).await?;
         let has_new_dependencies = task.started_at.is_none() && (self.follow_dependencies(&mut spec)? || needs_build);
-        let is_plain = *request == RetryRequest::default();
-        if task.element.is_some() || (self.deferred().contains(id) && is_plain && !has_new_dependencies) {
-            return Ok(Retry { id, task, spec, new_task: None });
-        }
-        if task.array.is_some() && !is_plain {
+
+        let changes = amounts_of(request)?;
+        changes.apply_to(&mut spec);
+        if task.array.is_some() && (request.checkpoint.is_some() || (request.fresh && spec.job.checkpoint.is_some())) {
             return conflict(format!(
-                "task {id} is an array, which is retried unchanged: to change it, submit the failed indices with `--resume {id}`"
+                "task {id} is an array, whose elements continue from their latest checkpoints: to start over, submit it \
+                 again; to choose a checkpoint, run `causeway run --resume {id}.INDEX --at CHECKPOINT`"
             ));
+        }
+
+        let can_keep_id = task.array.is_some() || *request == RetryRequest::default();
+        if task.element.is_some() || (self.deferred().contains(id) && can_keep_id && !has_new_dependencies) {
+            return Ok(Retry { id, task, spec, changes, new_task: None });
         }
         if !matches!(task.state.as_str(), "failed" | "cancelled") {
             let which =
@@ -185,13 +200,6 @@ impl TaskService {
                 "{which} has the state {}: only a failed or cancelled task can be retried",
                 task.state
             ));
-        }
-        set(&mut spec.max_runtime, "max_runtime", request.max_runtime.as_deref())?;
-        set(&mut spec.resources.memory, "memory", request.memory.as_deref())?;
-        set(&mut spec.resources.storage, "storage", request.storage.as_deref())?;
-        for variant in &mut spec.variants {
-            set(&mut variant.resources.memory, "memory", request.memory.as_deref())?;
-            set(&mut variant.resources.storage, "storage", request.storage.as_deref())?;
         }
         let source = match (request.fresh, request.checkpoint.as_deref()) {
             (true, Some(_)) => {
@@ -211,7 +219,7 @@ impl TaskService {
         };
 
         self.resolve_names(&task.project, &mut spec).await?;
-        Ok(Retry { id, task, spec, new_task: Some(Successor { last, job }) })
+        Ok(Retry { id, task, spec, changes, new_task: Some(Successor { last, job }) })
     }
 
     /// Replaces the dependencies that were retried with their retries. Returns whether there were any.
@@ -242,9 +250,15 @@ fn repeated(task: &TaskView) -> (SpendKind, u64) {
     (SpendKind::Array, ended.copied().map(u64::from).sum())
 }
 
-fn set<T: std::str::FromStr<Err: ToString>>(amount: &mut T, field: &str, text: Option<&str>) -> Result<(), ApiError> {
-    if let Some(text) = text {
-        *amount = text.parse().map_err(|error: T::Err| ApiError::field(FieldError::new(field, error.to_string())))?;
-    }
-    Ok(())
+fn amounts_of(request: &RetryRequest) -> Result<Amounts, ApiError> {
+    Ok(Amounts {
+        max_runtime_ms: parsed::<DurationText>("max_runtime", request.max_runtime.as_deref())?.map(|time| time.ms),
+        memory_bytes: parsed::<ByteSize>("memory", request.memory.as_deref())?.map(|size| size.0),
+        storage_bytes: parsed::<ByteSize>("storage", request.storage.as_deref())?.map(|size| size.0),
+    })
+}
+
+fn parsed<T: std::str::FromStr<Err: ToString>>(field: &str, text: Option<&str>) -> Result<Option<T>, ApiError> {
+    let wrong = |error: T::Err| ApiError::field(FieldError::new(field, error.to_string()));
+    text.map(|text| text.parse().map_err(wrong)).transpose()
 }

@@ -16,9 +16,10 @@ use std::sync::Arc;
 
 impl TaskService {
     /// Makes the checks of a submission, and gives the template's datasets their current versions.
-    pub async fn check_template(&self, project: &str, spec: &mut TaskDocument) -> Result<(), TaskError> {
+    pub async fn check_template(&self, owner: Owner<'_>, spec: &mut TaskDocument) -> Result<(), TaskError> {
+        let project = owner.project;
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
-        self.promote_task_inputs(project, spec).await?;
+        self.promote_task_inputs(owner, spec).await?;
         self.pin_datasets(project, spec).await?;
         let need = self.admit(Candidate::of_project(project, spec, Purpose::Keep)).await?.need;
 

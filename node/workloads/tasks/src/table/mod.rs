@@ -110,7 +110,9 @@ impl Selection {
         let list = format!("table {order_by:?} {kinds:?}");
         let page = PageRequest::new(table.limit, table.page_token.as_deref(), &list)?;
 
-        let (mut query, search) = table.filters(state, caller).await?;
+        let (mut query, mut search) = table.filters(state, caller).await?;
+        search.has_elements = order_by.as_deref().is_some_and(order::compares_runs);
+
         let replica_prefix = kinds.service.as_ref().map(|service| format!("{service}-"));
         query.name = query.name.or(replica_prefix).or(kinds.workspace.clone());
         Ok(Self { query, search, kinds, order_by, has_sums, page })
@@ -195,6 +197,11 @@ impl TaskService {
         let mut matches = Vec::new();
         let mut hidden = 0;
         for (task, needs_kind) in candidates {
+            // Its elements take its place.
+            if selection.search.has_elements && self.is_array(task.id) {
+                continue;
+            }
+
             let kind = needs_kind.then(|| self.listed_kind(task.id)).flatten();
             if !kinds.is_of_owner(kind.as_ref()) {
                 continue;

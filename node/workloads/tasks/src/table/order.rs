@@ -53,7 +53,13 @@ fn compare(a: Option<Cell<'_>>, b: Option<Cell<'_>>, is_descending: bool) -> Ord
     }
 }
 
-/// Sorts by `order_by`, which a `-` may precede. Equal rows keep their order.
+/// Whether `order_by` names a metric or a parameter. An array has those only in its elements.
+pub(super) fn compares_runs(order_by: &str) -> bool {
+    !COLUMNS.contains(&order_by.strip_prefix('-').unwrap_or(order_by))
+}
+
+/// Sorts by `order_by`, which a `-` may precede. By a metric, the runs that succeeded come first. Equal rows keep their
+/// order.
 pub(super) fn sort(rows: &mut [TaskRow], order_by: &str) -> Result<(), ApiError> {
     let key = order_by.strip_prefix('-').unwrap_or(order_by);
     let is_descending = key != order_by;
@@ -69,7 +75,14 @@ pub(super) fn sort(rows: &mut [TaskRow], order_by: &str) -> Result<(), ApiError>
         return Err(ApiError::parameter("order_by", format!("no task has {key:?}: expected one of {expected}")));
     }
 
-    rows.sort_by(|a, b| compare(cell(a, key), cell(b, key), is_descending));
+    // A run that crashed may have written a number that no finished run would have.
+    let metric = key.strip_prefix("metrics.").unwrap_or(key);
+    let is_metric = compares_runs(key) && rows.iter().any(|row| row.metrics.contains_key(metric));
+    let is_doubtful = |row: &TaskRow| is_metric && (row.task.state != "succeeded" || cell(row, key).is_none());
+
+    rows.sort_by(|a, b| {
+        is_doubtful(a).cmp(&is_doubtful(b)).then_with(|| compare(cell(a, key), cell(b, key), is_descending))
+    });
     Ok(())
 }
 

@@ -35,9 +35,17 @@ pub(super) fn of_document(document: &TaskDocument, kind: Option<&TaskKind>) -> P
     let is_script = script_in(&document.command).is_some();
     let is_known = |value: &str| !(is_placeholder(value) || (is_script && is_computed(value)));
 
-    let options = options(&words).into_iter().filter(|(_, value)| is_known(value));
-    let variables = variables.filter(|(_, value)| !is_placeholder(value));
-    collect(options.chain(variables).chain(swept.iter().copied()))
+    let mut options = options(&words);
+    options.retain(|(_, value)| is_known(value));
+
+    // The command wins over a variable, which a resumed element has inherited from its sweep.
+    let is_option = |name: &str| options.iter().any(|(option, _)| *option == name);
+    let is_respelled = |name: &str, value: &str| {
+        options.iter().any(|(option, other)| option.replace('-', "_") == name && *other != value)
+    };
+    let is_shown =
+        |(name, value): &(&str, &str)| !is_placeholder(value) && !is_option(name) && !is_respelled(name, value);
+    collect(options.iter().copied().chain(variables.filter(is_shown)).chain(swept.iter().copied()))
 }
 
 /// The words of the command. In a script, the task's own variables have their values.
@@ -136,6 +144,17 @@ mod tests {
         let found = of_document(&serde_json::from_value(task).unwrap(), None);
         let found: Vec<String> = found.iter().map(|(name, value)| format!("{name}={value}")).collect();
         assert_eq!(found, ["n=1,2", "seed=7"]);
+    }
+
+    #[test]
+    fn the_command_wins_over_a_variable() {
+        let command = ["train", "--lr", "0.001", "--batch-size", "8"];
+        let env = serde_json::json!({ "lr": "0.01", "batch_size": "64", "seed": "1" });
+        let task = serde_json::json!({ "name": "t", "command": command, "env": env });
+
+        let found = of_document(&serde_json::from_value(task).unwrap(), None);
+        let found: Vec<String> = found.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        assert_eq!(found, ["batch-size=8", "lr=0.001", "seed=1"]);
     }
 
     #[test]

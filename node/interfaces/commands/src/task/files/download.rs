@@ -10,6 +10,7 @@ use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Output, bytes, ignore_closed_pipe};
 use crate::reply::Reply;
+use crate::task::permissions::{check_downloads, rights_of_caller};
 use adapter_contract::sync::lock;
 use adapter_files::archive::{ArchiveError, Merge, UnpackOptions, move_file, place_file, unpack_only};
 use adapter_files::chunks::{CHUNKED_BYTES_MIN, Chunk};
@@ -104,10 +105,20 @@ pub(crate) async fn fetch_outputs_since(
     }
 
     let fetch = || fetch_selected(client, output, id, &page.items, name, target, submitted);
-    if is_stdout(target) {
-        return fetch().await;
+    let fetched = match is_stdout(target) {
+        true => fetch().await,
+        false => {
+            repairing(output, || async { arrived_outputs(client, output, id, target).await.map(drop) }, fetch).await
+        }
+    };
+
+    // The node reports a file that the caller may not read as absent.
+    if fetched.as_ref().is_err_and(|error| matches!(error, CliError::Problem(problem) if problem.status == 404))
+        && let Some(rights) = rights_of_caller(client).await
+    {
+        check_downloads(&rights, &task.project)?;
     }
-    repairing(output, || async { arrived_outputs(client, output, id, target).await.map(drop) }, fetch).await
+    fetched
 }
 
 /// The node's description of its damaged copy, if that is why a download failed.

@@ -131,6 +131,7 @@ pub(crate) fn read_inputs(
     if !folders.is_empty() && count < FILES_MAX {
         reader.inputs.set_index(spec, reader.index.to_bytes());
     }
+    reader.inputs.sent = reader.index;
     Ok(reader.inputs)
 }
 

@@ -1,12 +1,13 @@
 //! Uploads those artifacts of a task's inputs that the node does not have.
 
+use super::saved::{EarlierFiles, SavedState};
 use super::{planned, progress, some_of};
 use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::{Output, bytes};
 use adapter_files::archive::ArchiveError;
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
-use adapter_files::folder::{ArchiveChunks, Content, Part};
+use adapter_files::folder::{ArchiveChunks, Content, FileIndex, Part};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use cpi::task::job::{FolderInput, TaskDocument};
@@ -35,6 +36,8 @@ pub(crate) struct Inputs {
     pub(super) parts: Vec<Part>,
     /// The file index, which is the document's last folder.
     index: Option<Part>,
+    /// All local files that are sent, by their paths in the run's folder.
+    pub(super) sent: FileIndex,
     pub(super) archive_chunks: ArchiveChunks,
     /// The parts whose SHA-256 the document states, and which keep it as their name.
     pub(super) demanded: BTreeSet<ContentDigest>,
@@ -50,6 +53,11 @@ impl Inputs {
             spec.job.folders.pop();
         }
         spec.job.folders.push(FolderInput { path: ".".to_owned(), digest, size_bytes });
+    }
+
+    /// Whether the run gets a local file at `path` that is not a result of an earlier run.
+    pub(crate) fn sends_as_code(&self, spec: &TaskDocument, path: &Path) -> bool {
+        self.sent.contains(path) && !EarlierFiles::of(spec, SavedState::Send).is_result(path)
     }
 
     /// Saves the files' times for [`Self::restore_times`].

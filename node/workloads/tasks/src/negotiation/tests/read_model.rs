@@ -382,6 +382,61 @@ fn an_element_with_outputs_is_kept_until_the_results_of_its_array_expire() {
     assert_eq!(removed, [0, 1]);
 }
 
+#[tokio::test]
+async fn a_datasets_version_keeps_the_code_of_its_task_and_its_ancestors_but_not_their_outputs() {
+    use crate::records::lineage::Lineage;
+    use crate::service::retention::{TaskRetention, sweep};
+    use consensus_base::time::Timestamp;
+    use consensus_core::custody::{CustodyRecord, EndMark};
+    use consensus_core::negotiation::{Record, TaskRecord};
+    use node_artifacts::{ArtifactStore, PinOwner};
+
+    let dir = tempfile::tempdir().unwrap();
+    let read_model = TaskReadModel::new(TaskRecords::new(Records::open(dir.path().join("records")).unwrap()));
+    let store = ArtifactStore::open(dir.path().join("a"), &dir.path().join("a.key"), 0).unwrap();
+    let [code, taken, log] = [1, 2, 3].map(|byte| cpi::ids::ContentDigest([byte; 32]));
+    let inputs = serde_json::json!([{ "path": "train.sh", "digest": code }, { "path": "in/rows", "digest": taken }]);
+    let document = Bytes::from(serde_json::json!({ "name": "t", "command": ["x"], "inputs": inputs }).to_string());
+
+    let [ancestor, writer, other] = [1, 2, 3].map(|n| {
+        let Submission { task, principal, need, .. } = submission(n);
+        let at = Timestamp(1);
+        let end = EndMark { fence: None, digest: log, reason: None, outcome: None, at };
+        let custody = CustodyRecord::submitted(task, vec![MemberId(1)], MemberId(1));
+        let custody = CustodyRecord { closed: true, state: TaskState::Succeeded, end: Some(end.into()), ..custody };
+        let record = TaskRecord {
+            task,
+            principal,
+            idempotency_key: None,
+            document: document.clone(),
+            need,
+            submitted: at,
+            admission: Default::default(),
+            proof: None,
+        };
+
+        read_model.show(vec![Record::Task(Arc::new(record)), Record::Custody(Arc::new(custody))]);
+        store.pin(PinOwner::Task(task), [code, taken, log], []).unwrap();
+        task
+    });
+
+    let task_inputs = [("in".to_owned(), format!("task:{ancestor}/"))].into();
+    let lineage = Lineage { dependencies: vec![ancestor], task_inputs, writers: Vec::new() };
+    read_model.records().note_lineage(writer, &lineage);
+    read_model.records().set_version("model", Some(writer));
+
+    let retention = TaskRetention { results_ms: 1, keeps_unfetched: true, tasks_ms: 2, tasks_max: 10, keys_ms: 0 };
+    let removed = || sweep(&read_model, &store, retention, u64::MAX / 2).unwrap().removed;
+    assert_eq!([removed(), removed()], [1, 0]);
+    assert_eq!(Vec::from_iter(store.artifacts_of(writer)), [code]);
+    assert!(store.artifacts_of(ancestor).contains(&code) && !store.artifacts_of(ancestor).contains(&log));
+    assert!(store.artifacts_of(other).is_empty());
+
+    read_model.records().set_version("model", None);
+    assert_eq!(removed(), 2);
+    assert!(store.artifacts_of(writer).is_empty());
+}
+
 #[test]
 fn a_search_finds_the_same_after_a_restart_and_after_labels_were_lost() {
     use crate::negotiation::labels::Labels;

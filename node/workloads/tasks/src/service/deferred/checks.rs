@@ -113,7 +113,11 @@ impl TaskService {
                 continue;
             }
 
-            let Ok(spec) = stored_document(&document) else { continue };
+            let Ok(mut spec) = stored_document(&document) else { continue };
+            if self.apply_extension(id, &mut spec).is_err() {
+                continue;
+            }
+
             let prices = self.list_prices(Owner::parse(&principal).project, &spec).await.unwrap_or_default();
             if !prices.is_empty() {
                 budgets.extend(ArrayBudget::of(&spec, &prices).map(|budget| (id, budget)));

@@ -243,8 +243,8 @@ impl TaskService {
         };
 
         let mut spec = self.element_document(task, job, document, place).await?;
-        if let Some(limit_ms) = recorded.as_ref().and_then(|it| it.max_runtime_ms) {
-            spec.max_runtime.ms = limit_ms;
+        if let Some(admission) = &recorded {
+            admission.amounts().apply_to(&mut spec);
         }
 
         let idempotency_key = crate::service::environments::replace_key(&mut spec, None);

@@ -8,7 +8,7 @@ use crate::service::{TaskError, TaskService, document_of};
 use bytes::Bytes;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::{ARRAY_INDEX_VARIABLE, FolderInput, PathVariables, TaskInput};
+use cpi::task::job::{ARRAY_INDEX_VARIABLE, DatasetInput, FolderInput, PathVariables, TaskInput};
 use cpi::task::{InputFile, TaskDocument};
 use node_api::access::Owner;
 use node_api::tasks::ArtifactView;
@@ -47,7 +47,7 @@ pub(super) fn join(folder: &str, path: &str) -> String {
 }
 
 impl TaskService {
-    fn is_array(&self, id: TaskId) -> bool {
+    pub(crate) fn is_array(&self, id: TaskId) -> bool {
         self.deferred().read(id, |task| task.array.is_some()) == Some(true)
     }
 
@@ -114,9 +114,18 @@ impl TaskService {
         if spec.job.datasets.iter().any(|input| input.pinned.is_none()) {
             // The dependencies have ended, and some of them wrote these datasets.
             self.pin_datasets(Owner::parse(&row.principal).project, &mut spec).await?;
+            if let Some(DatasetInput { from, .. }) = spec.job.datasets.iter().find(|input| input.pinned.is_none()) {
+                return Err(lost(format!(
+                    "the earlier task that was to write {from} did not succeed; to read another version, name it, as in {from}@1"
+                )));
+            }
         } else if spec.job.task_inputs.is_empty() && !has_environment {
             return Ok(None);
         }
+
+        let lineage = self.lineage_of(Owner::parse(&row.principal).project, &spec)?;
+        self.read_model().records().note_lineage(row.id, &lineage);
+
         for input in std::mem::take(&mut spec.job.task_inputs) {
             if spec.job.array.is_some() && self.differs_by_element(&input) {
                 spec.job.task_inputs.push(input);

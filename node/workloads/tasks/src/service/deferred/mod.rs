@@ -10,8 +10,9 @@ mod view;
 
 use super::admit::{AdmittedTask, Purpose};
 use super::ids::{new_id, time_of_id};
+use super::names::Scope;
 use super::{NewTask, TaskError, TaskService};
-use crate::deferred::{ADMISSIONS, ArrayBudget, DeferredAdmission, DeferredTask, DeferredTasks, Row};
+use crate::deferred::{ADMISSIONS, Amounts, ArrayBudget, DeferredAdmission, DeferredTask, DeferredTasks, Row};
 use crate::records::TaskRecords;
 use consensus_core::admission::Quote;
 use consensus_core::negotiation::Need;
@@ -49,7 +50,6 @@ impl TaskService {
     /// Admits and stores an array or a dependent task, and returns once it is on disk. `as_submitted` is the digest of
     /// its document before its datasets and its environment were resolved.
     pub(super) async fn defer(&self, mut new: NewTask, as_submitted: ContentDigest) -> Result<TaskId, TaskError> {
-        // Names are resolved only in a valid document.
         self.check(&new.spec)?;
         if new.plan.is_some() {
             let field = if new.spec.job.array.is_some() { "array" } else { "after" };
@@ -59,8 +59,11 @@ impl TaskService {
             ));
         }
 
-        let project = Owner::parse(&new.principal).project;
-        let after = self.resolve_dependencies(project, &mut new.spec).await?;
+        // The build of its environment may have been added since the other tasks were resolved.
+        let owner = Owner::parse(&new.principal);
+        let project = owner.project;
+        let after = self.pin_tasks(owner, &mut new.spec).await?;
+        self.check_task_inputs(&mut new.spec).await?;
 
         // Each element is admitted again when it is released. This refuses at once what could never run.
         let (admitted, mut reservation) = self.admit_and_approve(&new, Purpose::Keep).await?;
@@ -85,8 +88,16 @@ impl TaskService {
         let mut batch = RecordBatch::default();
         Self::note_deferred(&mut batch, id, &inherited);
         let budget = ArrayBudget::of(&spec, &prices);
-        let admission =
-            DeferredAdmission { kind: record.kind, quote: record.quote, max_runtime_ms: None, job: record.job, budget };
+        let admission = DeferredAdmission {
+            kind: record.kind,
+            quote: record.quote,
+            job: record.job,
+            budget,
+            max_runtime_ms: None,
+            memory_bytes: None,
+            storage_bytes: None,
+        };
+        TaskRecords::put_lineage(&mut batch, id, &self.lineage_of(project, &spec)?);
         ADMISSIONS.put(&mut batch, &id, &admission);
         if let Some(key) = new.idempotency_key.as_deref() {
             TaskRecords::put_expiring_key(&mut batch, (principal, key), id, as_submitted, submitted);
@@ -129,6 +140,25 @@ impl TaskService {
             .map_err(|error| TaskError::Records(error.into()))
     }
 
+    /// Gives the elements of `id` that are yet to be released other amounts, and `budget` as priced for those. Durable on return.
+    pub(super) async fn change_elements(
+        &self,
+        id: TaskId,
+        changes: &Amounts,
+        budget: Option<ArrayBudget>,
+    ) -> Result<(), TaskError> {
+        let Some(mut admission) = self.deferred_admission(id)? else { return Ok(()) };
+        admission.max_runtime_ms = changes.max_runtime_ms.or(admission.max_runtime_ms);
+        admission.memory_bytes = changes.memory_bytes.or(admission.memory_bytes);
+        admission.storage_bytes = changes.storage_bytes.or(admission.storage_bytes);
+        admission.budget = admission.budget.and(budget);
+
+        ADMISSIONS
+            .store(self.store_of_records(), &id, &admission)
+            .await
+            .map_err(|error| TaskError::Records(error.into()))
+    }
+
     /// Refuses a task that exceeds its project's quota or budget. Each deferred task counts as one open task.
     async fn check_room(&self, project: &str, need: Need, is_booked: bool) -> Result<(), TaskError> {
         let (all, own) = self.deferred().count_open(project);
@@ -143,16 +173,19 @@ impl TaskService {
         refusal.map_or(Ok(()), |reason| Err(TaskError::Refused(reason)))
     }
 
-    /// Replaces the names of tasks in `spec` with ids, and returns those.
-    async fn resolve_dependencies(&self, project: &str, spec: &mut TaskDocument) -> Result<Vec<TaskId>, TaskError> {
-        let (variables, is_array) = (PathVariables::of(spec), spec.job.array.is_some());
+    /// Replaces each reference to another task with its id, so that every later step means the same task. Returns the ids.
+    pub(super) async fn pin_tasks(&self, owner: Owner<'_>, spec: &mut TaskDocument) -> Result<Vec<TaskId>, TaskError> {
+        let variables = PathVariables::of(spec);
+        let is_array = spec.job.array.is_some();
         for input in &mut spec.job.task_inputs {
-            (input.task, input.output) = (variables.expand(&input.task), variables.expand_path(&input.output));
+            input.task = variables.expand(&input.task);
         }
+
         let after = spec.job.after.iter_mut().map(|text| ("after", text));
         let after = after.chain(spec.job.after_any.iter_mut().map(|text| ("after_any", text)));
         let inputs = spec.job.task_inputs.iter_mut().map(|input| ("inputs", &mut input.task));
         let references: Vec<(&str, &mut String)> = after.chain(inputs).collect();
+
         let mut resolved: BTreeMap<String, TaskId> = BTreeMap::new();
         for (field, text) in references {
             let name = inputs::paired_array(text).filter(|_| is_array && field == "inputs").unwrap_or(text);
@@ -161,8 +194,7 @@ impl TaskService {
                 if resolved.len() == DEPENDENCIES_MAX {
                     return Err(invalid(field, format!("a task may depend on at most {DEPENDENCIES_MAX} others")));
                 }
-                let project = project.to_owned();
-                let id = self.resolve(text, move |of| of == project).await.map_err(|error| match error {
+                let id = self.resolve(text, Scope::of_owner(owner)).await.map_err(|error| match error {
                     TaskError::Unnamed(why) | TaskError::Ambiguous(why) => invalid(field, why),
                     other => other,
                 })?;
@@ -170,12 +202,26 @@ impl TaskService {
             }
             *text = format!("{}{own_index}", resolved[text]);
         }
+        Ok(resolved.into_values().collect::<BTreeSet<_>>().into_iter().collect())
+    }
+
+    /// Like [`Self::pin_tasks`] for a plan or a quote, which may come before the tasks that it names.
+    pub(crate) async fn with_known_tasks(&self, owner: Owner<'_>, spec: TaskDocument) -> TaskDocument {
+        let mut pinned = spec.clone();
+        if self.pin_tasks(owner, &mut pinned).await.is_ok() { pinned } else { spec }
+    }
+
+    /// Checks that the other tasks return the outputs that `spec` takes from them.
+    async fn check_task_inputs(&self, spec: &mut TaskDocument) -> Result<(), TaskError> {
+        let variables = PathVariables::of(spec);
         let indices = spec.job.array.as_ref().and_then(|array| array.indices().ok()).unwrap_or_default();
-        for input in &spec.job.task_inputs {
+
+        for input in &mut spec.job.task_inputs {
             tokio::task::yield_now().await;
+            input.output = variables.expand_path(&input.output);
             self.check_declared(input, &indices)?;
         }
-        Ok(resolved.into_values().collect::<BTreeSet<_>>().into_iter().collect())
+        Ok(())
     }
 
     /// Cancels a deferred task. Returns `None` if `id` is an ordinary task.

@@ -4,8 +4,10 @@ use super::driver::stored_document;
 use super::gather::{Part, PartKind};
 use super::invalid;
 use crate::service::datasets::ResultFolder;
+use crate::service::names::Scope;
 use crate::service::{TaskError, TaskService};
 use adapter_files::folder::{ArchivePart, FilePart, Manifest};
+use consensus_core::negotiation::TaskState;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
@@ -29,22 +31,32 @@ pub struct Promotions {
 }
 
 impl TaskService {
-    async fn resolve_in(&self, project: &str, task: &str) -> Result<TaskId, TaskError> {
-        let project = project.to_owned();
-        self.resolve(task, move |of| of == project).await
-    }
-
-    /// Stores a manifest of one output of a task of `project`, or of all if `output` is empty. It is not pinned.
-    pub async fn result_folder(&self, project: &str, task: &str, output: &str) -> Result<ResultFolder, TaskError> {
-        let id = self.resolve_in(project, task).await?;
+    /// Stores a manifest of one output of a task, or of all if `output` is empty. It is not pinned. The task must have
+    /// succeeded, unless the user accepts a result that `is_partial`.
+    pub async fn result_folder(
+        &self,
+        owner: Owner<'_>,
+        task: &str,
+        output: &str,
+        is_partial: bool,
+    ) -> Result<ResultFolder, TaskError> {
+        let id = self.resolve(task, Scope::of_owner(owner)).await?;
         let view = self.get(id)?;
         if view.ended_at.is_none() {
             return Err(invalid("from", format!("task {id} has not ended: it is {}", view.state)));
         }
+        if view.state != TaskState::Succeeded.as_str() && !is_partial {
+            let why = format!(
+                "task {:?} ({id}) ended as {}, so its outputs may be incomplete: name a task that succeeded, or make a \
+                 dataset of them with `causeway data put NAME task:{id}/{output} --partial`",
+                view.name, view.state
+            );
+            return Err(invalid("from", why));
+        }
 
         let input = TaskInput { path: "from".to_owned(), task: id.to_string(), output: output.to_owned() };
         self.check_declared(&input, &[])?;
-        let mut parts = self.parts_of(id, &input, false).await?;
+        let mut parts = self.parts_of(id, &input, is_partial).await?;
         match parts.as_mut_slice() {
             [] => return Err(invalid("from", format!("task {id} returned no outputs"))),
             [Part { path, kind: PartKind::File { .. }, .. }] if *path == "." => {
@@ -86,7 +98,7 @@ impl TaskService {
     /// Records that the outputs which [`Self::result_folder`] described have become a dataset, and so may expire.
     pub async fn note_promoted(&self, id: TaskId, output: &str) -> Result<(), TaskError> {
         let input = TaskInput { path: "from".to_owned(), task: id.to_string(), output: output.to_owned() };
-        let digests: Vec<_> = self.parts_of(id, &input, false).await?.iter().map(|part| part.digest).collect();
+        let digests: Vec<_> = self.parts_of(id, &input, true).await?.iter().map(|part| part.digest).collect();
 
         let principal = self.get(id)?.principal;
         let receipt =
@@ -96,11 +108,11 @@ impl TaskService {
     }
 
     /// The task that an input names, and the dataset that the input becomes.
-    async fn promoted_name(&self, project: &str, input: &TaskInput) -> Result<(TaskId, DatasetRef), TaskError> {
+    async fn promoted_name(&self, owner: Owner<'_>, input: &TaskInput) -> Result<(TaskId, DatasetRef), TaskError> {
         // A full id still names the dataset once the task is forgotten.
         let id = match input.task.parse() {
             Ok(id) => id,
-            Err(_) => self.resolve_in(project, &input.task).await?,
+            Err(_) => self.resolve(&input.task, Scope::of_owner(owner)).await?,
         };
 
         let output = ContentDigest::of(input.output.trim_end_matches('/').as_bytes()).hex();
@@ -109,7 +121,8 @@ impl TaskService {
     }
 
     /// Call this before [`Self::check_template`], and [`Self::undo_promotions`] if the request is refused at any step.
-    pub async fn begin_promotions(&self, project: &str, spec: &TaskDocument) -> Promotions {
+    pub async fn begin_promotions(&self, owner: Owner<'_>, spec: &TaskDocument) -> Promotions {
+        let project = owner.project;
         if spec.job.task_inputs.is_empty() {
             return Promotions::default();
         }
@@ -118,7 +131,7 @@ impl TaskService {
         // The check reports an input that names nothing.
         let mut datasets = Vec::new();
         for input in &spec.job.task_inputs {
-            let Ok((_, dataset)) = self.promoted_name(project, input).await else { continue };
+            let Ok((_, dataset)) = self.promoted_name(owner, input).await else { continue };
             let Ok(catalogue) = self.catalogue() else { continue };
             if matches!(catalogue.resolve(project, &dataset).await, Ok(None)) {
                 datasets.push(dataset);
@@ -138,13 +151,14 @@ impl TaskService {
     }
 
     /// Replaces the inputs that a template takes from other tasks by datasets, which do not expire.
-    pub(crate) async fn promote_task_inputs(&self, project: &str, spec: &mut TaskDocument) -> Result<(), TaskError> {
+    pub(crate) async fn promote_task_inputs(&self, owner: Owner<'_>, spec: &mut TaskDocument) -> Result<(), TaskError> {
+        let project = owner.project;
         for input in std::mem::take(&mut spec.job.task_inputs) {
-            let (id, dataset) = self.promoted_name(project, &input).await?;
+            let (id, dataset) = self.promoted_name(owner, &input).await?;
 
             let catalogue = self.catalogue()?;
             if catalogue.resolve(project, &dataset).await.map_err(TaskError::Refused)?.is_none() {
-                let folder = self.result_folder(project, &id.to_string(), &input.output).await?;
+                let folder = self.result_folder(owner, &id.to_string(), &input.output, false).await?;
                 catalogue.add_result(project, &dataset, folder).await.map_err(TaskError::Refused)?;
             }
 

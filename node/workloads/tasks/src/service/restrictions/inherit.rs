@@ -9,6 +9,7 @@ use crate::service::datasets::restrictions_of;
 use crate::service::deferred::driver::stored_document;
 use crate::service::deferred::inputs::paired_array;
 use crate::service::inputs::{InputArtifact, named_inputs, unreadable_uploads};
+use crate::service::names::Scope;
 use crate::service::{TaskError, TaskService};
 use consensus_core::admission::TaskKind;
 use consensus_store::Records;
@@ -90,8 +91,7 @@ impl TaskService {
         let mut sources = BTreeSet::from_iter(ResumeSource::of(spec).map(|source| source.task));
         for input in &spec.job.task_inputs {
             let name = paired_array(&input.task).unwrap_or(&input.task);
-            let project = project.to_owned();
-            match self.resolve(name, move |of| of == project).await {
+            match self.resolve(name, Scope::of_project(project)).await {
                 Ok(id) => drop(sources.insert(id)),
                 Err(TaskError::Unnamed(_) | TaskError::Ambiguous(_) | TaskError::NotFound { .. }) => {}
                 Err(error) => return Err(error),

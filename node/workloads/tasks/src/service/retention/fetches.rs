@@ -56,6 +56,8 @@ pub(crate) struct RetentionState {
     pub(super) unmarked: Mutex<BTreeSet<TaskId>>,
     /// Held from the check that an owner does not keep results until the store may evict them.
     pub(super) marking: Mutex<()>,
+    /// The tasks of which only the recipe is left.
+    pub(super) reduced: Mutex<BTreeSet<TaskId>>,
     /// When to ask the origin about the files of each task next, in Unix ms.
     pub(super) next_ask: Mutex<BTreeMap<TaskId, u64>>,
 }

@@ -164,6 +164,8 @@ impl TaskService {
         let may_wait = is_deferred(&new.spec) || has_environment;
         let as_submitted = if may_wait { document_of(&new.spec)? } else { Bytes::new() };
 
+        // Which version a dataset's name means depends on the tasks that it waits for.
+        self.pin_tasks(owner, &mut new.spec).await?;
         self.pin_datasets(owner.project, &mut new.spec).await?;
         if new.kind == TaskKind::Batch {
             self.check_origin_of_resolved(owner.project, &new.spec).await?;
@@ -240,6 +242,7 @@ impl TaskService {
         admitted.document = expanded(&new.spec, task, new.job)?;
 
         let spec = new.spec.clone();
+        let lineage = self.lineage_of(&project, &spec)?;
         self.subscribe(task, spec.job.notify.clone()).await?;
         let inputs = self.keep_inputs(task, &spec).await?;
 
@@ -252,6 +255,7 @@ impl TaskService {
         match placed {
             Ok(()) => {
                 reservation.confirm();
+                self.read_model().records().note_lineage(task, &lineage);
                 inputs.into_iter().for_each(|digest| self.parts.store.count_for(&project, digest));
                 Ok(task)
             }
