@@ -43,10 +43,13 @@ class DatasetCalls:
         follow_links: bool = False,
         copies: int | None = None,
         up_to: CopyQuote | None = None,
+        partial: bool = False,
     ) -> Dataset:
         """Uploads a folder or a file as the next version. If nothing has changed, returns the latest version.
 
-        With `task:TASK/OUTPUT` as the source, nothing is transferred. `copies` is the number of regions that store it,
+        With `task:TASK/OUTPUT` as the source, nothing is transferred. That task must have succeeded, unless `partial`.
+
+        `copies` is the number of regions that store it,
         by default two. Another region may charge for its copy: see `quote_dataset`, and pass that quote as `up_to`.
         The restrictions default to those of the latest version. An empty list drops one, which needs the right to
         declassify if the files are already stored under it.
@@ -54,6 +57,8 @@ class DatasetCalls:
         new = _new_version(residency, classification, copies)
         if up_to is not None and up_to.priced:
             new["up_to"] = up_to.raw["costs"]
+        if partial:
+            new["partial"] = True
         if isinstance(source, str) and source.startswith("task:") and not Path(source).exists():
             return Dataset.parse(self._connection.call("PUT", _path(name), json=new | {"from": source}))
 

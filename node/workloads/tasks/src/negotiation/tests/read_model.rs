@@ -392,7 +392,7 @@ async fn a_datasets_version_keeps_the_code_of_its_task_and_its_ancestors_but_not
     use node_artifacts::{ArtifactStore, PinOwner};
 
     let dir = tempfile::tempdir().unwrap();
-    let read_model = TaskReadModel::new(TaskRecords::new(Records::open(dir.path().join("records")).unwrap()));
+    let read_model = TaskReadModel::new(TaskRecords::new(Records::open(&dir.path().join("records")).unwrap()));
     let store = ArtifactStore::open(dir.path().join("a"), &dir.path().join("a.key"), 0).unwrap();
     let [code, taken, log] = [1, 2, 3].map(|byte| cpi::ids::ContentDigest([byte; 32]));
     let inputs = serde_json::json!([{ "path": "train.sh", "digest": code }, { "path": "in/rows", "digest": taken }]);
