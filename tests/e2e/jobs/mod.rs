@@ -57,6 +57,7 @@ async fn commands_documents_and_retries_run_on_an_undisturbed_node() {
             documents::short_forms_and_an_imported_script_run_and_errors_have_lines,
             command::a_command_runs_with_the_current_folder_and_its_results_come_back,
             references::a_stage_reads_the_version_that_its_own_chain_wrote,
+            references::a_version_is_explained_and_made_again_from_its_recipe,
             references::an_array_has_a_log_is_retried_with_changes_and_is_ranked_by_its_elements,
             retries::retries_and_resumed_tasks_start_from_a_kept_checkpoint,
             retries::continuations_are_further_runs_of_the_same_job,

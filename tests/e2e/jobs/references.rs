@@ -54,6 +54,40 @@ pub(super) async fn a_stage_reads_the_version_that_its_own_chain_wrote(ring: &Ri
     cli(0, "data put shards task:cut/text --partial");
 }
 
+pub(super) async fn a_version_is_explained_and_made_again_from_its_recipe(ring: &Ring) {
+    let folder = tempfile::tempdir().unwrap();
+    let cli = |code, line: &str| cli(ring, folder.path(), code, line);
+    let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
+    let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
+
+    write("make.sh", "cat words/text >made");
+    let first = "name: wording\nrun: echo $WORD >text\noutputs: [{ path: text, to: 'data:words' }]";
+    let second =
+        "name: making\nworkdir: .\nrun: sh make.sh\ninputs: [data:words]\noutputs: [{ path: made, to: 'data:made' }]";
+    write("first.yaml", first);
+    write("second.yaml", second);
+    cli(0, "task run first.yaml --env WORD=old --wait");
+    cli(0, "task run second.yaml --wait");
+    cli(0, "task run first.yaml --env WORD=new --wait");
+    write("make.sh", "exit 1");
+
+    let shown = cli(0, "show data:made@1").0;
+    assert!(["sh make.sh", "data:words@1", "WORD=old"].iter().all(|text| shown.contains(text)), "{shown}");
+    cli(0, "get data:made@1 then --code");
+    assert_eq!(read("then/make.sh"), "cat words/text >made");
+    cli(2, "get data:made@1 . --code");
+
+    cli(0, "run --from data:made@1 --output again");
+    assert_eq!(read("again/made"), "old\n");
+    cli(3, "data show made@2");
+
+    cli(0, "run --from data:made@1 --latest --name newer --output again");
+    assert_eq!(cli(0, "get task:newer/made -").0, "new\n");
+
+    cli(0, "data delete words@1 --yes");
+    assert!(cli(3, "run --from data:made@1").1.contains("data:words@1"));
+}
+
 pub(super) async fn an_array_has_a_log_is_retried_with_changes_and_is_ranked_by_its_elements(ring: &Ring) {
     let folder = tempfile::tempdir().unwrap();
     let cli = |code, line: &str| cli(ring, folder.path(), code, line);

@@ -4,12 +4,14 @@ use clap::Command;
 use std::fmt::Write as _;
 
 /// A submitter's everyday commands. Their purposes are shortened to fit 80 columns.
-const EVERYDAY: [(&str, &str); 14] = [
+const EVERYDAY: [(&str, &str); 16] = [
     ("run", "Runs a command with the current folder, and follows it"),
     ("attach", "Comes back to a task, and fetches its outputs"),
     ("ps", "Lists tasks with their time, cost and metrics"),
     ("logs", "Prints the output of a task or a service"),
     ("status", "Shows a task's status"),
+    ("get", "Downloads outputs, a dataset, or the code that made them"),
+    ("show", "Shows how a task, a dataset or a service was made"),
     ("cancel", "Stops a task, service, workspace or machine"),
     ("cost", "Shows what the money was spent on"),
     ("gpus", "Lists the accelerators on offer, with their prices"),

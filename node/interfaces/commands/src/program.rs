@@ -19,6 +19,10 @@ pub enum UserVerb {
     Run(Box<task::command::CommandArgs>),
     /// Follows a task that was submitted earlier, and fetches its outputs as `run` does.
     Attach(task::attach::AttachArgs),
+    /// Downloads a task's outputs, a dataset, or the code that made them.
+    Get(task::get::GetArgs),
+    /// Shows how a task, a dataset's version or a service was made, and from which earlier tasks.
+    Show(task::recipe::ShowArgs),
     /// Shows what this month's money was spent on, or what one task, service, workspace or machine has cost.
     Cost(crate::cost::CostArgs),
     /// Lists the accelerators on offer: model, memory, free, start, price.
@@ -116,6 +120,8 @@ impl UserVerb {
         match self {
             Self::Run(arguments) => block_on(task::command::run(*arguments, context)),
             Self::Attach(arguments) => block_on(task::attach::run(arguments, context)),
+            Self::Get(arguments) => block_on(task::get::run(arguments, context)),
+            Self::Show(arguments) => block_on(task::recipe::show(arguments, context)),
             Self::Cost(arguments) => block_on(crate::cost::run(arguments, context)),
             Self::Gpus(arguments) => block_on(crate::gpus::run(arguments, context)),
             Self::Chip(arguments) => block_on(crate::chip::run(arguments, context)),

@@ -1,8 +1,10 @@
 //! `causeway run`: runs a command as a task, without a document.
 
+use super::address::Address;
 use super::document::check_task;
 use super::files::SavedState;
-use super::inherit::{Inherited, Overrides};
+use super::inherit::{Inherited, Overrides, Reuse};
+use super::recipe::unavailable_inputs;
 use super::spread::Spread;
 use super::submit::{SubmitOptions, submit};
 use super::work::{WorkArgs, parse_fields, remove_empty_fields};
@@ -11,7 +13,7 @@ use crate::exit::{CliError, Exit};
 use crate::output::print;
 use adapter_contract::dictionary;
 use clap::{ArgGroup, Args};
-use cpi::task::{ChipRequest, RANKS_MAX};
+use cpi::task::{ChipRequest, RANKS_MAX, TaskDocument};
 use node_api::prices::PricedPool;
 use node_api::tasks::table::NAME_SEPARATOR;
 use serde_json::{Value, json};
@@ -29,8 +31,8 @@ const NAME_PART_CHARS_MAX: usize = 29;
     causeway run --gpus H800:64 --time 14d --checkpoint ckpt -- torchrun train.py\n  \
     causeway run --env SEED=7 --fetch results/ -- ./simulate --out results\n  \
     causeway run --sweep lr=0.1,0.01 --sweep seed=1..5 --fetch metrics.json -- python train.py --lr {lr} --seed {seed}")]
-#[command(group(ArgGroup::new("has_outputs").args(["fetch", "resume"]).multiple(true)))]
-#[command(group(ArgGroup::new("has_elements").args(["array", "sweep", "resume"]).multiple(true)))]
+#[command(group(ArgGroup::new("has_outputs").args(["fetch", "resume", "from"]).multiple(true)))]
+#[command(group(ArgGroup::new("has_elements").args(["array", "sweep", "resume", "from"]).multiple(true)))]
 pub struct CommandArgs {
     /// The task's name. Default: the script's or the program's with a random end, as in train.py~k3f9.
     #[arg(long)]
@@ -66,6 +68,13 @@ pub struct CommandArgs {
     shared_folder: Option<String>,
     #[command(flatten)]
     resume: super::retry::ResumeArgs,
+    /// Run this task again with its code, inputs and settings, which options override. With data:NAME@VERSION, run the
+    /// task that wrote it, and download the outputs that went to datasets or buckets.
+    #[arg(long, value_name = "ADDRESS", conflicts_with = "resume")]
+    from: Option<Address>,
+    /// With --from, read the latest versions of its datasets.
+    #[arg(long, requires = "from")]
+    latest: bool,
     /// now, best (when it costs or emits least), or a time with its offset. Default: now.
     #[arg(long, value_name = "WHEN")]
     start: Option<String>,
@@ -106,7 +115,7 @@ pub struct CommandArgs {
     #[arg(long, conflicts_with = "dry_run")]
     print: bool,
     /// The program and its arguments. No shell reads them, unless they are quoted as one word.
-    #[arg(trailing_var_arg = true, required_unless_present_any = ["image", "resume"], value_name = "COMMAND")]
+    #[arg(trailing_var_arg = true, required_unless_present_any = ["image", "resume", "from"], value_name = "COMMAND")]
     command: Vec<String>,
 }
 
@@ -127,9 +136,9 @@ async fn submit_command(mut arguments: CommandArgs, context: &Context) -> Result
     let mut document = arguments.document()?;
     arguments.spread_chips(&mut document, context).await?;
 
-    let resumed = arguments.resume.resolve(context).await?;
-    if let Some(id) = &resumed {
-        document = arguments.inherit(id, document, context).await?;
+    let earlier = arguments.earlier_task(context).await?;
+    if let Some((id, reuse)) = &earlier {
+        document = arguments.inherit(id, *reuse, document, context).await?;
     }
 
     let mut parsed = parse_fields(&document)?;
@@ -141,9 +150,13 @@ async fn submit_command(mut arguments: CommandArgs, context: &Context) -> Result
         print(&context.output.document(&document)?)?;
         return Ok(Exit::Ok);
     }
+    if arguments.from.is_some() {
+        check_available(&task, context).await?;
+    }
+
     super::environment::suggest(&task, &context.output);
     let wait = !arguments.detach;
-    let inherits_outputs = resumed.is_some() && task.outputs.len() > task.job.dataset_outputs.len();
+    let inherits_outputs = earlier.is_some() && task.outputs.len() > task.job.dataset_outputs.len();
     let output =
         (!arguments.fetch.is_empty() || inherits_outputs).then(|| arguments.output.unwrap_or_else(|| ".".into()));
     let dry_run = arguments.dry_run;
@@ -155,7 +168,7 @@ async fn submit_command(mut arguments: CommandArgs, context: &Context) -> Result
         links: arguments.work.links,
         saved: SavedState::LeaveOut,
         no_summary: true,
-        has_default_time_limit: arguments.work.max_runtime.is_none() && resumed.is_none(),
+        has_default_time_limit: arguments.work.max_runtime.is_none() && earlier.is_none(),
         has_default_name: arguments.name.is_none(),
         idempotency_key: arguments.idempotency_key,
         resume: arguments.resume,
@@ -164,7 +177,35 @@ async fn submit_command(mut arguments: CommandArgs, context: &Context) -> Result
     submit(context, task, "", options).await
 }
 
+/// Names all inputs of a repeated task that are gone.
+async fn check_available(task: &TaskDocument, context: &Context) -> Result<(), CliError> {
+    let unavailable = unavailable_inputs(&context.client()?, task).await?;
+    if unavailable.is_empty() {
+        return Ok(());
+    }
+
+    Err(CliError::NotFound(format!(
+        "these inputs have expired or were deleted, or you lack the permission `outputs`: {}; replace them with --input \
+         or --workdir",
+        unavailable.join(", ")
+    )))
+}
+
 impl CommandArgs {
+    /// The id of the task whose settings the new one takes, if any.
+    async fn earlier_task(&mut self, context: &Context) -> Result<Option<(String, Reuse)>, CliError> {
+        let address = match &self.from {
+            None => return Ok(self.resume.resolve(context).await?.map(|id| (id, Reuse::Resume))),
+            Some(Address::Service(_)) => {
+                return Err(CliError::usage("--from takes a task or a dataset, not a service"));
+            }
+            Some(address) => address,
+        };
+
+        let reuse = Reuse::Repeat { reads_latest: self.latest, publishes: matches!(address, Address::Task { .. }) };
+        Ok(Some((address.task_id(context).await?, reuse)))
+    }
+
     /// The task document that the arguments stand for.
     fn document(&self) -> Result<Value, CliError> {
         let mut document = json!({
@@ -213,10 +254,10 @@ impl CommandArgs {
     }
 
     /// Applies `own`, the document of the flags, to the settings of the task `id`.
-    async fn inherit(&self, id: &str, mut own: Value, context: &Context) -> Result<Value, CliError> {
+    async fn inherit(&self, id: &str, reuse: Reuse, mut own: Value, context: &Context) -> Result<Value, CliError> {
         let command = !self.command.is_empty();
         let overrides = Overrides { command, gpus: self.work.gpus.is_some(), sweep: !self.sweep.is_empty() };
-        let inherited = Inherited::load(context, id, overrides).await?;
+        let inherited = Inherited::load(context, id, reuse, overrides).await?;
         if !command && self.name.is_none() {
             own["name"] = json!(inherited.name);
         }
@@ -282,7 +323,7 @@ impl CommandArgs {
 
     /// The folder to send. A home folder holds keys, so it is sent only if it is named.
     fn workdir(&self) -> Result<Option<&str>, CliError> {
-        if self.work.no_workdir || self.work.workdir.is_some() {
+        if self.work.no_workdir || self.work.workdir.is_some() || self.from.is_some() {
             return Ok(self.work.workdir.as_deref());
         }
         let current = std::env::current_dir()?;

@@ -11,6 +11,7 @@ mod inputs;
 mod list_names;
 mod metrics;
 mod names;
+mod originals;
 mod partial;
 mod planned;
 mod project;
@@ -26,6 +27,7 @@ pub(crate) use download::{lost_copy, names_for, repairing};
 pub(crate) use environment::usual_file;
 pub(crate) use inputs::{LinkArgs, read_inputs};
 pub(crate) use metrics::metrics_warning;
+pub(crate) use originals::fetch_uploads;
 pub(crate) use saved::SavedState;
 
 use crate::output::{Column, Kind, Output, column};

@@ -1,11 +1,11 @@
-//! `causeway run --resume`: the settings that a new task takes from the one that it continues.
+//! `causeway run --resume` and `--from`: the settings that a new task takes from the one that it continues or repeats.
 
+use super::recipe::load_document;
 use crate::Context;
 use crate::exit::CliError;
-use cpi::task::job::Environment;
-use cpi::task::{InputFile, TaskDocument};
+use cpi::task::job::{ARRAY_INDEX_VARIABLE, Environment, TaskArray};
+use cpi::task::{InputFile, OutputFile, TaskDocument};
 use cpi::units::DurationText;
-use node_api::tasks::DocumentView;
 use node_api::tasks::table::NAME_SEPARATOR;
 use serde_json::{Map, Value, json};
 use std::path::Path;
@@ -23,6 +23,20 @@ pub(super) struct Overrides {
     pub sweep: bool,
 }
 
+/// What a new task does with an earlier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reuse {
+    /// It continues from its checkpoint, with today's files.
+    Resume,
+    /// It runs again with the same files.
+    Repeat {
+        /// Whether it reads the latest versions of the datasets instead of the same.
+        reads_latest: bool,
+        /// Whether it writes to the same datasets and buckets. Otherwise it returns those outputs.
+        publishes: bool,
+    },
+}
+
 /// The settings of an earlier task.
 pub(super) struct Inherited {
     /// Its name, without the random end of a default name.
@@ -33,27 +47,41 @@ pub(super) struct Inherited {
 
 impl Inherited {
     /// Reads the task `id` from the node.
-    pub async fn load(context: &Context, id: &str, overrides: Overrides) -> Result<Self, CliError> {
-        let view = context.client()?.get(&format!("/v1/tasks/{id}/document"), Vec::new()).await?;
-        let view: DocumentView = serde_json::from_value(view).map_err(anyhow::Error::new)?;
-        Self::of(view.document, overrides, &|path| Path::new(path).exists())
+    pub async fn load(context: &Context, id: &str, reuse: Reuse, overrides: Overrides) -> Result<Self, CliError> {
+        let view = load_document(&context.client()?, id).await?;
+        Self::of(view.document, reuse, overrides, &|path| Path::new(path).exists())
     }
 
     /// `is_local` tells whether the current folder has a path.
-    fn of(mut task: TaskDocument, overrides: Overrides, is_local: &dyn Fn(&str) -> bool) -> Result<Self, CliError> {
+    fn of(
+        mut task: TaskDocument,
+        reuse: Reuse,
+        overrides: Overrides,
+        is_local: &dyn Fn(&str) -> bool,
+    ) -> Result<Self, CliError> {
+        if let Reuse::Repeat { reads_latest, publishes } = reuse {
+            prepare_repeat(&mut task, reads_latest, publishes);
+        }
+
         let uses_index = task.command.iter().any(|word| word.contains("CAUSEWAY_ARRAY_"));
         if uses_index && task.job.array.is_none() && !overrides.command {
             return Err(CliError::usage("this element's command reads its array's variables: give a command after --"));
         }
 
         task.env.retain(|name, _| !name.starts_with("CAUSEWAY_"));
-        read_local_files_again(&mut task, is_local);
+        if reuse == Reuse::Resume {
+            read_local_files_again(&mut task, is_local);
+        }
 
         let stem = task.name.rsplit_once(NAME_SEPARATOR).map_or(task.name.as_str(), |(stem, _)| stem);
         let name = stem.chars().take(NAME_CHARS_MAX).collect();
 
         // These said when the earlier task was to start.
-        let mut dropped = vec!["name", "after", "after_any", "start", "deadline"];
+        let mut dropped = vec!["name", "start", "deadline"];
+        // The tasks that an array waited for decide which versions of datasets it reads.
+        if !matches!(reuse, Reuse::Repeat { reads_latest: false, .. }) {
+            dropped.extend(["after", "after_any"]);
+        }
         if overrides.command {
             dropped.extend(["command", "args"]);
             task.variants.iter_mut().for_each(|variant| variant.command.clear());
@@ -83,6 +111,23 @@ impl Inherited {
         let fields = self.fields.as_object().into_iter().flatten();
         let chosen = fields.filter(|(field, value)| **value != defaults[*field]);
         chosen.filter_map(|(field, value)| describe(field, value, &document[field])).collect()
+    }
+}
+
+fn prepare_repeat(task: &mut TaskDocument, reads_latest: bool, publishes: bool) {
+    // An element's program may read its index, so it runs as an array of one. That of a sweep has its values instead.
+    if let Some(index) = task.env.get(ARRAY_INDEX_VARIABLE).filter(|_| !task.name.ends_with(']')) {
+        task.job.array = Some(TaskArray { indices: index.clone(), concurrency: None });
+    }
+
+    for input in task.job.datasets.iter_mut().filter(|_| reads_latest) {
+        input.from.truncate(input.from.find('@').unwrap_or(input.from.len()));
+    }
+
+    if !publishes {
+        task.job.dataset_outputs.clear();
+        let uploads = std::mem::take(&mut task.job.uploads);
+        task.outputs.extend(uploads.into_iter().map(|it| OutputFile { path: it.path, optional: it.optional }));
     }
 }
 
@@ -188,7 +233,7 @@ mod tests {
         });
 
         let is_local = |path: &str| ["config.yaml", "requirements.txt"].contains(&path);
-        Inherited::of(serde_json::from_value(document).unwrap(), overrides, &is_local).unwrap()
+        Inherited::of(serde_json::from_value(document).unwrap(), Reuse::Resume, overrides, &is_local).unwrap()
     }
 
     #[test]
@@ -209,6 +254,31 @@ mod tests {
         ] {
             assert!(summary.iter().any(|line| line == expected), "{expected} is not in {summary:?}");
         }
+    }
+
+    #[test]
+    fn a_repeat_keeps_its_files_and_from_a_dataset_publishes_nothing() {
+        let repeated = |reads_latest, publishes| {
+            let code = json!({ "path": ".", "folder": true, "digest": ContentDigest::of(b"old"), "size_bytes": 3 });
+            let document = json!({
+                "name": "train",
+                "command": ["train"],
+                "inputs": [code, { "path": "rows", "from": "data:rows@3" }],
+                "outputs": [{ "path": "out/", "to": "data:model" }, { "path": "log", "to": "s3://logs/" }],
+            });
+            let reuse = Reuse::Repeat { reads_latest, publishes };
+            Inherited::of(serde_json::from_value(document).unwrap(), reuse, Overrides::default(), &|_| true)
+                .unwrap()
+                .fields
+        };
+        let destinations = |fields: &Value| [0, 1].map(|at| fields["outputs"][at]["to"].is_string());
+
+        let exact = repeated(false, false);
+        assert!(exact["inputs"][0]["digest"].is_string() && exact["inputs"][1]["from"] == "data:rows@3", "{exact}");
+        assert!(destinations(&exact) == [false; 2] && exact["outputs"][1]["path"] == "log", "{exact}");
+
+        let latest = repeated(true, true);
+        assert!(latest["inputs"][1]["from"] == "data:rows" && destinations(&latest) == [true; 2], "{latest}");
     }
 
     #[test]

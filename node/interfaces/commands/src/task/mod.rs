@@ -1,5 +1,6 @@
 //! `task`: validates, plans, submits and inspects tasks, and retrieves their results.
 
+mod address;
 mod array_logs;
 mod arrays;
 pub(crate) mod attach;
@@ -14,6 +15,7 @@ mod extend;
 pub(crate) mod failover;
 pub(crate) mod files;
 pub(crate) mod follow;
+pub(crate) mod get;
 mod git;
 pub mod import;
 mod inherit;
@@ -24,6 +26,7 @@ mod permissions;
 pub(crate) mod places;
 pub(crate) mod purchase;
 mod raise;
+pub(crate) mod recipe;
 mod report;
 mod retry;
 pub mod shortcuts;

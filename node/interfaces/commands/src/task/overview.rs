@@ -94,10 +94,7 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
 
     let document = &view["document"];
     let command: Vec<String> = serde_json::from_value(document["command"].clone()).unwrap_or_default();
-    let command = match script_of(&command) {
-        Some(script) => script.trim().lines().collect::<Vec<_>>().join("; "),
-        None => shlex::try_join(command.iter().map(String::as_str)).unwrap_or_default(),
-    };
+    let command = command_text(&command);
     task.json["command"] = match command.char_indices().nth(COMMAND_CHARS_MAX) {
         Some((end, _)) => json!(format!("{} ...", &command[..end])),
         None => json!(command),
@@ -117,6 +114,14 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
     let spot = serde_json::from_value(purchase["spot"].clone()).ok();
     let spot = spot.map(|terms| format!(" (spot: {})", crate::spot::terms_text(&terms))).unwrap_or_default();
     task.json["price"] = json!(price.map(|price| format!("{price} an hour{spot}")));
+}
+
+/// A command or a script on one line.
+pub(super) fn command_text(command: &[String]) -> String {
+    match script_of(command) {
+        Some(script) => script.trim().lines().collect::<Vec<_>>().join("; "),
+        None => shlex::try_join(command.iter().map(String::as_str)).unwrap_or_default(),
+    }
 }
 
 /// For a table, adds the task's current quote. A free task has none.
