@@ -94,10 +94,7 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
 
     let document = &view["document"];
     let command: Vec<String> = serde_json::from_value(document["command"].clone()).unwrap_or_default();
-    let command = match script_of(&command) {
-        Some(script) => script.trim().lines().collect::<Vec<_>>().join("; "),
-        None => shlex::try_join(command.iter().map(String::as_str)).unwrap_or_default(),
-    };
+    let command = command_text(&command);
     task.json["command"] = match command.char_indices().nth(COMMAND_CHARS_MAX) {
         Some((end, _)) => json!(format!("{} ...", &command[..end])),
         None => json!(command),
@@ -117,6 +114,14 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
     let spot = serde_json::from_value(purchase["spot"].clone()).ok();
     let spot = spot.map(|terms| format!(" (spot: {})", crate::spot::terms_text(&terms))).unwrap_or_default();
     task.json["price"] = json!(price.map(|price| format!("{price} an hour{spot}")));
+}
+
+/// A command or a script on one line.
+pub(super) fn command_text(command: &[String]) -> String {
+    match script_of(command) {
+        Some(script) => script.trim().lines().collect::<Vec<_>>().join("; "),
+        None => shlex::try_join(command.iter().map(String::as_str)).unwrap_or_default(),
+    }
 }
 
 /// For a table, adds the task's current quote. A free task has none.
@@ -141,18 +146,26 @@ async fn add_chips(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
     }
 }
 
-/// For a table, adds the task's metrics, its commit, and when its results expire.
-async fn add_row(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
+/// Adds the fields of the task's row in the table of runs and, for a table, their texts.
+pub(super) async fn add_row(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
+    let Ok(row) = Reply::<TaskRow>::parse(part(client, "/row").await) else { return };
+
+    // The row was read later, and must not change the state on which the command has acted.
+    let own = json!(row.task);
+    for (field, value) in row.json.as_object().into_iter().flatten() {
+        if own.get(field).is_none() && task.json.get(field).is_none() {
+            task.json[field] = value.clone();
+        }
+    }
     if !matches!(client.output.format, Format::Table | Format::Wide) {
         return;
     }
-    let Ok(row) = serde_json::from_value::<TaskRow>(part(client, "/row").await) else { return };
 
     let metric = |(name, number): (&String, &f64)| format!("{name}={}", super::table::number_text(*number));
     task.json["metrics_text"] = json!(row.metrics.iter().map(metric).collect::<Vec<_>>().join(" "));
     task.json["commit_text"] = json!(row.git_commit.as_deref().map(super::table::commit_text));
 
-    let expiry = row.results_expire_at.and_then(|at| at.parse::<Timestamp>().ok());
+    let expiry = row.results_expire_at.as_ref().and_then(|at| at.parse::<Timestamp>().ok());
     let unfetched: Vec<_> = row.unfetched.iter().map(|kind| kind.in_words()).collect();
     let waiting = (!unfetched.is_empty()).then(|| format!("not before the download of its {}", unfetched.join(", ")));
     task.json["expiry_text"] =
