@@ -156,7 +156,7 @@ async fn ascend_and_amd_chips_are_renumbered_and_declared_chips_get_no_device() 
     for (name, gpus, expected) in [
         ("first", "910B3:1", "davinci4 davinci_manager cuda=unset ascend=0 hip=unset"),
         ("second", "910B3:1", "davinci5 davinci_manager cuda=unset ascend=0 hip=unset"),
-        ("amd", "MI300X:1", "kfd dri/renderD136 cuda=unset ascend=unset hip=0"),
+        ("amd", "MI300X:1", "kfd dri/renderD136 cuda=unset ascend=unset hip=unset"),
         ("declared", "H800:8", "cuda=unset ascend= hip="),
     ] {
         assert_eq!(hold(&ring, name, Some(gpus)).await.1, expected);

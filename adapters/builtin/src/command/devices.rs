@@ -44,18 +44,22 @@ pub(super) fn count(variables: &Variables, dev: &Path) -> Option<usize> {
 
 /// Removes a platform's `ROCR_VISIBLE_DEVICES` if that exposes no further device in the folder `dev`. Slurm sets it for
 /// GPUs of any vendor, and verl and some releases of Ray refuse to start with it.
-pub fn drop_redundant(variables: &mut Variables, dev: &Path) {
-    let Some(assigned) = variables.get(ROCR).cloned() else { return };
+///
+/// Returns the lists that the task may narrow in its place. They stay unset, because HIP ignores `CUDA_VISIBLE_DEVICES` in
+/// a script while its own variable is set.
+pub fn drop_redundant(variables: &mut Variables, dev: &Path) -> Variables {
+    let Some(assigned) = variables.get(ROCR).cloned() else { return Variables::new() };
     if dev.join("kfd").exists() {
         let nodes = dev.join("dri").read_dir().into_iter().flatten().flatten();
         let nodes = nodes.filter(|node| node.file_name().to_string_lossy().starts_with("renderD"));
         if assigned == from_zero(nodes.filter(|node| File::open(node.path()).is_ok()).count()).as_bytes() {
             variables.remove(ROCR);
-            variables.entry(HIP.to_owned()).or_insert(assigned);
+            return [HIP, CUDA].map(|name| (name.to_owned(), assigned.clone())).into();
         }
     } else if variables.contains_key(CUDA) {
         variables.remove(ROCR);
     }
+    Variables::new()
 }
 
 #[cfg(test)]
@@ -90,7 +94,7 @@ mod tests {
         for node in ["kfd", "dri/card0", "dri/renderD128", "dri/renderD129"] {
             File::create(dev.path().join(node)).unwrap();
         }
-        assert_eq!(kept("0,1"), [CUDA, HIP]);
+        assert_eq!(kept("0,1"), [CUDA]);
         assert_eq!(kept("0"), [CUDA, ROCR]);
     }
 

@@ -2,8 +2,8 @@
 //!
 //! `hccn_tool -net_health` is not used: it also fails on a good port whose test address is wrong.
 
-use super::listing::Listed;
 use super::tool;
+use super::vendor::Listed;
 use adapter_contract::host::Severity;
 use futures::future::join_all;
 use std::net::IpAddr;

@@ -2,8 +2,7 @@
 
 use super::cuda::CudaDriver;
 use super::grant::{Node, Passthrough};
-use super::listing::{self, Listed};
-use super::vendor::{Tool, Vendor, nodes_in};
+use super::vendor::{Listed, Tool, Vendor, amd, ascend, nodes_in, nvidia};
 use super::{AcceleratorOptions, ascend_ports, described, tool};
 use crate::warning::Warning;
 use adapter_contract::chips::{Accelerator, ChipCatalog, ChipNames, devices_per_chip, name_from_driver};
@@ -13,7 +12,7 @@ use cpi::resource::{ChipKind, ChipModel, PoolSpec};
 use nix::unistd::{AccessFlags, access, geteuid};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Operators' log filters name the `local` backend.
 const LOG_TARGET: &str = "adapter_builtin::local::accelerators::detect";
@@ -45,6 +44,8 @@ pub(super) struct Detected {
     pub unusable: BTreeMap<String, String>,
     /// What a run gets with any of the devices.
     pub shared: Passthrough,
+    /// NVIDIA's IMEX channels, in the order of their names. A run gets one of them.
+    pub channels: Vec<Node>,
     /// NVIDIA's driver.
     pub cuda: Option<CudaDriver>,
     /// Why devices were left out or count as a generic model.
@@ -59,21 +60,26 @@ pub(super) fn tool_warning(tool: &Path, what: &str) -> Warning {
 /// Uses the first of `tools` that lists a device.
 pub(super) async fn detect(vendor: Vendor, tools: &[Tool], options: &AcceleratorOptions) -> Result<Detected, Warning> {
     let mut failure = None;
-    for Tool { path, arguments, parse } in tools {
-        match tool::output(path, arguments).await.map(|text| (parse(&text), text)) {
+    for Tool { path, query } in tools {
+        let output = match tool::output(path, query.arguments).await {
+            Ok(text) if vendor == Vendor::Nvidia => nvidia::genuine_listing(path, text).await,
+            output => output,
+        };
+
+        match output.map(|text| ((query.parse)(&text), text)) {
             Ok((mut listed, text)) if !listed.is_empty() => {
                 if vendor == Vendor::Ascend {
-                    listing::renumber_ascend(&mut listed, &ascend_nodes(options.dev()));
+                    ascend::renumber(&mut listed, &ascend_nodes(options.dev()));
                 }
                 futures::future::join_all(listed.iter_mut().map(|chip| check_card(path, chip))).await;
                 match vendor {
                     Vendor::Nvidia => load_uvm(options).await,
                     Vendor::Ascend => ascend_ports::check(&mut listed, &options.tools_dir).await,
-                    Vendor::Amd => {}
+                    Vendor::Amd => amd::mark_partitions(&mut listed, options.dev()),
                 }
                 let mut found = examine(vendor, &listed, options)?;
-                (found.shared.driver_files, found.shared.readable) =
-                    (vendor.driver_files(path, options), vendor.readable());
+                found.shared.driver_files = vendor.driver_files(path, options);
+                found.shared.readable = vendor.description().readable.iter().map(PathBuf::from).collect();
                 found.cuda = (vendor == Vendor::Nvidia).then(|| CudaDriver::parse(&text));
                 described::remove_from(&mut found.devices, &options.devices);
                 return Ok(found);
@@ -99,7 +105,7 @@ async fn check_card(npu_smi: &Path, listed: &mut Listed) {
     let Some((card, chip)) = &listed.card else { return };
     let began = std::time::Instant::now();
     listed.problem = match tool::output(npu_smi, &["info", "-t", "health", "-i", card, "-c", chip]).await {
-        Ok(text) => listing::ascend_health(&text),
+        Ok(text) => ascend::health(&text),
         Err(what) => (began.elapsed() >= tool::TIMEOUT).then(|| Severity::Transient.because(format!("npu-smi {what}"))),
     };
 }
@@ -117,13 +123,17 @@ async fn load_uvm(options: &AcceleratorOptions) {
 
 fn examine(vendor: Vendor, listed: &[Listed], options: &AcceleratorOptions) -> Result<Detected, Warning> {
     let dev = options.dev();
+    let description = vendor.description();
     let mut found = Detected::default();
-    for (index, name) in vendor.control_nodes().iter().enumerate() {
+    for (index, name) in description.control_nodes.iter().enumerate() {
         if index == 0 || dev.join(name).exists() {
             found.shared.nodes.push(node(dev, name)?);
         }
     }
-    found.shared.nodes.extend(vendor.optional_nodes(dev).iter().filter_map(|name| node(dev, name).ok()));
+    found.shared.nodes.extend((description.optional_nodes)(dev).iter().filter_map(|name| node(dev, name).ok()));
+    let channels = description.channels_folder.into_iter().flat_map(|folder| nodes_in(dev, folder));
+    found.channels = channels.filter_map(|name| node(dev, &name).ok()).collect();
+
     let catalog = catalog_for(&options.pools);
     let is_same_card =
         |one: &Listed, other: &Listed| one.card.as_ref().map(|it| &it.0) == other.card.as_ref().map(|it| &it.0);
@@ -182,15 +192,13 @@ fn catalog_for(pools: &[PoolSpec]) -> ChipCatalog {
 fn device(vendor: Vendor, dies: &[Listed], dev: &Path, chip: ChipModel) -> Result<Device, Warning> {
     let listed = &dies[0];
     let Listed { name, id, .. } = listed;
-    if listed.is_partitioned {
-        let fix = format!(
-            "list its slices as in docs/operate/accelerators.md, or turn MIG off with `nvidia-smi -i {id} -mig 0`"
-        );
-        return Err(Warning::new(format!("{name} {id} is in MIG mode and is not used as a whole"), fix));
+    if let Some(warning) = &listed.partitioned {
+        return Err(warning.clone());
     }
+
     let mut own = Passthrough::default();
     for die in dies {
-        let path = vendor.node(die, dev).filter(|_| !id.is_empty()).ok_or_else(|| {
+        let path = (vendor.description().node)(die, dev).filter(|_| !id.is_empty()).ok_or_else(|| {
             Warning::new(format!("{name} {id} has no device node and is not used"), "check the driver's installation")
         })?;
         own.nodes.push(node(dev, &path)?);
@@ -299,7 +307,7 @@ mod tests {
             0 0 0 0 Ascend910\n0 1 1 1 Ascend910\n0 2 - - Mcu\n1 0 2 2 Ascend910\n";
         let chips = |models: Vec<String>| -> Vec<String> {
             let options = AcceleratorOptions { devices_dir: dev.path().into(), models, ..Default::default() };
-            let found = examine(Vendor::Ascend, &listing::ascend(table), &options).unwrap();
+            let found = examine(Vendor::Ascend, &ascend::parse(table), &options).unwrap();
             found.devices.iter().map(|one| format!("{} {}", one.chip.model, one.runtime_ids.join(","))).collect()
         };
         assert_eq!(chips(Vec::new()), ["HWA910C 0,1"]);

@@ -2,6 +2,7 @@
 
 use super::cuda::{COMPAT, CudaDriver};
 use super::visibility::{from_zero, is_among};
+use cpi::ids::TaskId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -47,6 +48,9 @@ pub struct Grant {
     pub described_paths: Vec<(String, String)>,
     /// Variables that the task can only narrow; `None` unsets one.
     pub variables: BTreeMap<String, Option<String>>,
+    /// The devices that the task may name in some of the unset `variables`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unset_lists: BTreeMap<String, String>,
     /// NVIDIA's driver, if the run has its devices.
     pub cuda: Option<CudaDriver>,
     /// The variables that carry the pool's `fabric`.
@@ -76,6 +80,23 @@ impl Grant {
                 self.variables.insert(name.clone(), Some(value));
             } else if !self.described_paths.contains(&(name.clone(), value.clone())) {
                 self.described_paths.push((name.clone(), value));
+            }
+        }
+    }
+
+    /// Adds one of the machine's IMEX `channels`, without which NCCL does not start in an NVLink domain.
+    ///
+    /// Processes with the same channel can share memory across servers. The task's id selects it, so that all ranks get the
+    /// same one and other tasks most likely another. A machine's only channel is kept for the runs that need it.
+    pub(super) fn add_channel(&mut self, channels: &[Node], task: TaskId, has_several_ranks: bool) {
+        match channels {
+            [] => {}
+            [_] if !has_several_ranks => {
+                self.variables.insert("NCCL_MNNVL_ENABLE".to_owned(), Some("0".to_owned()));
+            }
+            _ => {
+                let index = u128::from_be_bytes(task.0) % channels.len() as u128;
+                self.nodes.push(channels[index as usize].clone());
             }
         }
     }
@@ -115,11 +136,12 @@ impl Grant {
             *value = [folder.as_bytes(), separator.as_bytes(), value.as_slice()].concat();
         }
         for (name, value) in &self.variables {
-            match value {
-                Some(value) => {
-                    let narrowed = env.get(name).filter(|wanted| is_among(wanted.as_bytes(), value.as_bytes()));
-                    environment.insert(name.clone(), narrowed.unwrap_or(value).clone().into_bytes())
-                }
+            let allowed = value.as_ref().or_else(|| self.unset_lists.get(name));
+            let is_allowed =
+                |wanted: &&String| allowed.is_some_and(|list| is_among(wanted.as_bytes(), list.as_bytes()));
+
+            match env.get(name).filter(is_allowed).or(value.as_ref()) {
+                Some(value) => environment.insert(name.clone(), value.clone().into_bytes()),
                 None => environment.remove(name),
             };
         }
@@ -146,7 +168,40 @@ pub(super) fn choose(used: &[u64], need_milli: u64) -> Option<BTreeMap<usize, u6
 
 #[cfg(test)]
 mod tests {
-    use super::choose;
+    use super::*;
+
+    #[test]
+    fn a_task_gets_one_channel_unless_it_would_share_it_needlessly() {
+        let channel = |number: u8| {
+            let path = PathBuf::from(format!("/dev/channel{number}"));
+            Node { source: path.clone(), target: path, group: None }
+        };
+        let granted = |count: u8, task: u128, has_several_ranks| {
+            let mut grant = Grant::default();
+            let channels: Vec<Node> = (0..count).map(channel).collect();
+            grant.add_channel(&channels, TaskId(task.to_be_bytes()), has_several_ranks);
+            (grant.nodes, grant.variables.contains_key("NCCL_MNNVL_ENABLE"))
+        };
+
+        assert_eq!(granted(0, 5, true), (vec![], false));
+        assert_eq!(granted(1, 5, false), (vec![], true));
+        assert_eq!(granted(1, 5, true), (vec![channel(0)], false));
+        assert_eq!([granted(4, 5, false).0, granted(4, 6, true).0], [[channel(1)], [channel(2)]]);
+    }
+
+    #[test]
+    fn an_unset_list_is_set_only_if_the_task_narrows_it() {
+        let name = || "HIP_VISIBLE_DEVICES".to_owned();
+        let unset_lists = [(name(), "0,1".to_owned())].into();
+        let grant = Grant { variables: [(name(), None)].into(), unset_lists, ..Grant::default() };
+
+        for (wanted, expected) in [(None, None), (Some("1"), Some(b"1".to_vec())), (Some("2"), None)] {
+            let env = wanted.map(|list| (name(), list.to_owned())).into_iter().collect();
+            let mut environment = BTreeMap::new();
+            grant.set_variables(&mut environment, &env, false);
+            assert_eq!(environment.remove(&name()), expected);
+        }
+    }
 
     #[test]
     fn whole_devices_are_never_shared_and_fractions_are_packed() {

@@ -14,7 +14,6 @@ mod detect;
 mod fabric;
 mod grant;
 mod health;
-mod listing;
 mod options;
 mod readings;
 mod reload;
@@ -86,7 +85,7 @@ impl Source {
             Self::Vendor(vendor) => dictionary::active()
                 .chips
                 .get(model)
-                .is_none_or(|chip| chip.vendor == vendor.name() || model == generic_model(chip.kind)),
+                .is_none_or(|chip| chip.vendor == vendor.description().name || model == generic_model(chip.kind)),
         }
     }
 }
@@ -289,7 +288,7 @@ impl Accelerators {
         let chip = in_pool.find(|class| class.name == request.class).and_then(|class| class.chip.as_ref());
         // Unset the other vendors' variables instead of emptying them: HIP also obeys CUDA's.
         if !sources.is_empty() {
-            let names = Vendor::ALL.into_iter().flat_map(|vendor| vendor.variables(&[], true));
+            let names = Vendor::ALL.into_iter().flat_map(Vendor::hiding_variables);
             grant.variables = names.map(|(name, _)| name).chain([ROCR]).map(|name| (name.to_owned(), None)).collect();
         }
         let set = |(name, value): (&str, String)| (name.to_owned(), Some(value));
@@ -350,14 +349,18 @@ impl Accelerators {
             for index in shares.keys() {
                 grant.add(&devices[*index].own, &ids);
             }
+            grant.add_channel(&found.channels, request.key.task, request.env.contains_key(RANKS_VARIABLE));
             // RDMA bypasses a run's own network.
             if self.options.devices.rdma && network == Network::Host {
                 grant.add(&detect::rdma(self.options.dev()), &ids);
             }
             let search_paths: &[(&str, &str)] = match source {
                 Source::Vendor(vendor) => {
-                    grant.variables.extend(vendor.variables(&ids, has_own_dev).into_iter().map(set));
-                    vendor.search_paths()
+                    let selection = (vendor.description().select)(&ids, has_own_dev);
+                    grant.variables.extend(selection.set.into_iter().map(set));
+                    grant.unset_lists =
+                        selection.unset.into_iter().map(|(name, list)| (name.to_owned(), list)).collect();
+                    vendor.description().search_paths
                 }
                 Source::Described(_) => &[("LD_LIBRARY_PATH", described::LIBRARIES)],
             };
@@ -384,7 +387,7 @@ impl Accelerators {
         }
         for source in sources.keys() {
             if let Source::Vendor(vendor) = source {
-                grant.variables.extend(vendor.variables(&[], true).into_iter().map(set));
+                grant.variables.extend(vendor.hiding_variables().into_iter().map(set));
             }
         }
         Ok(grant)

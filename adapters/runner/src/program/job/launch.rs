@@ -141,7 +141,7 @@ fn environment<'a>(
     variables
         .extend(std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_vec()))));
     variables.retain(|name, _| !PRIVATE.contains(&name.as_str()) && !describes_wrapper(name));
-    drop_redundant(&mut variables, Path::new("/dev"));
+    let unset_lists = drop_redundant(&mut variables, Path::new("/dev"));
     super::npus::select(&mut variables, Path::new("/dev"));
     let (work, tmp) = (setting.folder().join("work"), crate::program::folder::create_tmp(setting)?);
     let home = order.env.get(HOME_VARIABLE).map_or_else(|| work.clone(), |path| work.join(path));
@@ -150,7 +150,8 @@ fn environment<'a>(
     let folders = [("HOME", &home), ("PWD", &work), ("TMPDIR", &tmp)];
     variables.extend(folders.map(|(name, path)| (name.to_owned(), path.as_os_str().as_bytes().to_vec())));
     let (plain, refused): (Vec<_>, Vec<_>) = order.env.iter().partition(|(name, wanted)| {
-        !selects_devices(name) || variables.get(*name).is_some_and(|assigned| is_among(wanted.as_bytes(), assigned))
+        let assigned = variables.get(*name).or_else(|| unset_lists.get(*name));
+        !selects_devices(name) || assigned.is_some_and(|assigned| is_among(wanted.as_bytes(), assigned))
     });
     fabric::add_pool(&mut variables);
     add_task(&mut variables, plain);

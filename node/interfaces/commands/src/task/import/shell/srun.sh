@@ -115,6 +115,9 @@ task() {
       eval "_value=\$$_name"
       [ -z "$_value" ] || export "$_name=$(item "$_value" $((_at + 1))-$((_at + _gpus)))"
     done
+    # A run with AMD's GPUs may have no list.
+    [ -n "$CUDA_VISIBLE_DEVICES$HIP_VISIBLE_DEVICES$ROCR_VISIBLE_DEVICES" ] || [ ! -e /dev/kfd ] ||
+      export "HIP_VISIBLE_DEVICES=$(seq -s , "$_at" $((_at + _gpus - 1)))"
   fi
   case $_in in
     all | "$SLURM_PROCID") ;;
