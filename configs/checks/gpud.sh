@@ -7,12 +7,26 @@
 # The daemon's certificate is self-signed.
 states=$(curl --fail --silent --show-error --insecure --noproxy '*' --max-time 30 "${1:-https://localhost:15132}/v1/states") || exit 75
 
+# These components report faults of the hardware. Others also call a setting unhealthy, such as persistence mode that is off.
+required='["error-xid", "ecc", "remapped-rows"]'
+optional='["error-sxid", "gpu-counts", "hw-slowdown", "nvlink", "fabric-manager", "infiniband"]'
+
 # `Degraded` means that workloads are not affected.
-faults=$(printf %s "$states" | jq --raw-output '
-    .[] | .component as $name | select($name | startswith("accelerator-"))
+faults=$(printf %s "$states" | jq --raw-output --argjson judged "[$required, $optional]" '
+    .[] | .component as $name | select(any($judged[][]; "accelerator-nvidia-" + . == $name))
     | .states[]? | select(.health == "Unhealthy") | "\($name) failed: \(.reason)"') || exit 75
 
 if [ -n "$faults" ]; then
     printf '%s\n' "$faults"
     exit 1
+fi
+
+# GPUd leaves out all of its accelerator components if it cannot list the GPUs, as after one has fallen off the bus.
+missing=$(printf %s "$states" | jq --raw-output --argjson required "$required" '
+    ($required | map("accelerator-nvidia-" + .))
+    - [.[] | select(any(.states[]?; .health == "Healthy" or .health == "Degraded")) | .component] | join(", ")') || exit 75
+
+if [ -z "$states" ] || [ -n "$missing" ]; then
+    echo "GPUd failed to report on the GPUs: ${missing:-its reply is empty}"
+    exit 75
 fi
