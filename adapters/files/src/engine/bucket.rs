@@ -74,8 +74,8 @@ impl S3Bucket {
     /// Sends one `DeleteObjects` request. Returns whether the server has deleted every object.
     fn delete_together(&self, names: &[String]) -> bool {
         let objects: Vec<_> = names.iter().map(|name| ObjectIdentifier::new(self.key(name))).collect();
+        // Not in quiet mode, in which Alibaba's OSS sends no body to confirm the deletion.
         let mut action = self.bucket.delete_objects(Some(&self.credentials), objects.iter());
-        action.set_quiet(true);
 
         let Ok((document, content_md5)) = action.clone().body_with_md5() else { return false };
         action.headers_mut().insert("content-md5", content_md5.clone());
@@ -170,6 +170,36 @@ impl Backend for S3Bucket {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::{Read as _, Write as _};
+
+    #[test]
+    fn a_batch_is_one_request_on_a_server_whose_quiet_response_is_empty() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let mut request = Vec::new();
+            while !request.ends_with(b"</Delete>") {
+                let mut byte = [0];
+                stream.read_exact(&mut byte).unwrap();
+                request.extend(byte);
+            }
+
+            let is_quiet = String::from_utf8_lossy(&request).contains("<Quiet>true");
+            let body = if is_quiet { "" } else { "<DeleteResult><Deleted><Key>p/a</Key></Deleted></DeleteResult>" };
+            write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+        });
+
+        let settings = BucketSettings {
+            url: "s3://bucket/p",
+            endpoint: &endpoint,
+            region: "cn-beijing",
+            addressing_style: "path",
+            credentials: "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=key",
+        };
+        assert!(S3Bucket::new(&settings).unwrap().delete_together(&["a".to_owned()]));
+        server.join().unwrap();
+    }
 
     #[test]
     fn credentials_are_read_from_a_profile_or_an_environment_file() {
