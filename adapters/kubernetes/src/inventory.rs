@@ -292,15 +292,20 @@ impl Inventory {
         placement
     }
 
-    /// The nodes that ended the task's earlier runs or are `refusing` its pods, as far as its class can spare them.
+    /// The known nodes that ended the task's earlier runs.
+    pub fn suspect_nodes(&self, request: &RunRequest) -> Vec<String> {
+        let named = request.env.get(AVOID_HOSTS_VARIABLE).into_iter().flat_map(|names| names.split(','));
+        named.filter(|name| self.servers.values().any(|server| server.id == *name)).map(str::to_owned).collect()
+    }
+
+    /// The nodes that are `refusing` the task's pods, as far as its class can spare them.
     pub fn nodes_to_avoid(&self, request: &RunRequest, refusing: &[String]) -> Vec<String> {
         let is_usable =
             |server: &&Server| server.schedulable && server.pool == request.pool && server.class == request.class;
         let mut usable: BTreeSet<&str> = self.servers.values().filter(is_usable).map(|one| one.id.as_str()).collect();
-        let named = request.env.get(AVOID_HOSTS_VARIABLE).into_iter().flat_map(|names| names.split(','));
 
         let mut avoided = Vec::new();
-        for node in refusing.iter().map(String::as_str).chain(named) {
+        for node in refusing.iter().map(String::as_str) {
             if usable.len() > request.ranks as usize && usable.remove(node) {
                 avoided.push(node.to_owned());
             }

@@ -17,6 +17,8 @@ pub(super) struct Placement {
     requirements: Vec<(&'static str, &'static str, Vec<String>)>,
     /// Names of nodes to stay off.
     pub avoided: Vec<String>,
+    /// Names of nodes to use only if the scheduler finds no other.
+    pub suspects: Vec<String>,
 }
 
 /// The values that the cluster's nodes have for each label that separates classes.
@@ -64,11 +66,18 @@ impl LabelValues {
 impl Placement {
     /// Selects the nodes that have the class label, such as those that an autoscaler will add.
     pub fn by_class_label(class: &str) -> Self {
-        Self { requirements: vec![(CLASS_LABEL, "In", vec![class.to_owned()])], avoided: Vec::new() }
+        Self { requirements: vec![(CLASS_LABEL, "In", vec![class.to_owned()])], ..Self::default() }
     }
 
     /// Adds the constraints to a pod spec, on top of any node affinity that it has.
     pub fn apply(&self, spec: &mut Value) {
+        let is_not = |node: &String| json!({ "key": "metadata.name", "operator": "NotIn", "values": [node] });
+        if !self.suspects.is_empty() {
+            let term = json!({ "matchFields": self.suspects.iter().map(is_not).collect::<Vec<_>>() });
+            let preferred = &mut spec["affinity"]["nodeAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"];
+            push(preferred, json!({ "weight": 100, "preference": term }));
+        }
+
         let mut extra = Vec::new();
         for (key, operator, values) in &self.requirements {
             match (*operator, values.as_slice()) {
@@ -78,7 +87,7 @@ impl Placement {
             }
         }
         for node in &self.avoided {
-            extra.push(("matchFields", json!({ "key": "metadata.name", "operator": "NotIn", "values": [node] })));
+            extra.push(("matchFields", is_not(node)));
         }
         if extra.is_empty() {
             return;

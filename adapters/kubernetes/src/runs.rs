@@ -165,6 +165,7 @@ impl Inner {
         let mut context = self.context(&inventory, &request.pool, &request.class, ticket);
         let refusing = lock(&self.cache).refusing_nodes(request.key.task);
         context.placement.avoided.extend(inventory.nodes_to_avoid(request, &refusing));
+        context.placement.suspects = inventory.suspect_nodes(request);
 
         let mut objects = job::job(request, &context)?;
         if let Some(owner) = &lock(&self.cache).owner {

@@ -216,10 +216,20 @@ fn bad_nodes_are_avoided_while_the_class_has_enough_others() {
     }
     let inventory = inventory_of(&cache, json!({}), vec![pool("p")]);
 
-    for (ranks, expected) in [(1, vec!["a", "b"]), (2, vec!["a"]), (3, vec![])] {
+    for (ranks, expected) in [(1, vec!["a", "c"]), (2, vec!["a"]), (3, vec![])] {
         let env = [(AVOID_HOSTS_VARIABLE.to_owned(), "unknown,b".to_owned())].into();
         let gang = RunRequest { class: "cpu-64c-256g".to_owned(), ranks, env, ..request(0) };
-        assert_eq!(inventory.nodes_to_avoid(&gang, &["a".to_owned()]), expected);
+        assert_eq!(inventory.nodes_to_avoid(&gang, &["a".to_owned(), "c".to_owned()]), expected);
+
+        // A suspect is only a preference, which the scheduler weighs at each attempt.
+        let mut placement = inventory.placement("p", &gang.class);
+        placement.suspects = inventory.suspect_nodes(&gang);
+        let mut pod = json!({});
+        placement.apply(&mut pod);
+
+        let fields = json!([{ "key": "metadata.name", "operator": "NotIn", "values": ["b"] }]);
+        let preferred = json!([{ "weight": 100, "preference": { "matchFields": fields } }]);
+        assert_eq!(pod["affinity"]["nodeAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"], preferred);
     }
 }
 

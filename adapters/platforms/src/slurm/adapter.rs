@@ -2,8 +2,9 @@
 
 use super::accounts::Accounts;
 use super::answers::Job;
+use super::avoidance::{Avoidance, Suspects};
 use super::chips::Chips;
-use super::classes::Layout;
+use super::classes::{Cluster, Layout};
 use super::config::SlurmConfig;
 use super::console::Console;
 use super::convert::Converter;
@@ -14,18 +15,21 @@ use super::images::ImageDigests;
 use super::jobs::Jobs;
 use super::limits::JobLimits;
 use super::nodes::Nodes;
+use super::profile::{JobSize, Profile, Profiles};
 use super::script::Script;
 use super::shared::{self, SharedRun};
 use super::site::{JobOptions, Site};
-use super::submission::{JobSpec, chip_of};
+use super::submission::{JobSpec, PATH, chip_of};
 use super::table::is_live;
 use super::timing::{JobTime, grace_ms, has_checkpoint};
+use super::transport::Reply;
 use super::volumes;
+use adapter_contract::chips::devices_per_chip;
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
-use adapter_contract::job::{AVOID_HOSTS_VARIABLE, ORIGIN_VARIABLE};
+use adapter_contract::job::ORIGIN_VARIABLE;
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{Capabilities, InventoryEvent, Reservation, ReserveRequest};
 use adapter_contract::run_key::name_of;
@@ -35,7 +39,7 @@ use adapter_contract::volume::{VolumeAction, VolumeReport, VolumeRequest};
 use adapter_contract::{SHARED_DIR_VARIABLE, has_shared_folder};
 use async_trait::async_trait;
 use cpi::reason::{Reason, ReasonCode};
-use cpi::resource::{Firmness, PoolSpec, Quantity, VolumePlace};
+use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,8 +63,8 @@ const RESERVATIONS_INTERVAL: Duration = Duration::from_secs(15);
 const RESTORED_VARIABLE: &str = "CAUSEWAY_CHECKPOINT_RESTORED";
 /// The time limit of a job that deletes a volume, in ms. The next job continues its work.
 const DELETION_MS: u64 = 3_600_000;
-/// The `PATH` of a job.
-const PATH: &str = "/usr/local/bin:/usr/bin:/bin";
+/// The most profiles that are measured at the start. Others are measured when Slurm refuses a job.
+const PROFILES_AT_START_MAX: usize = 16;
 
 /// The default owner, shared by all nodes that have neither a configured owner nor an owner ID.
 const DEFAULT_OWNER: &str = "causeway";
@@ -74,6 +78,8 @@ pub struct SlurmAdapter {
     jobs: Arc<Jobs>,
     nodes: Arc<Nodes>,
     gatherer: Arc<Gatherer>,
+    profiles: Arc<Profiles>,
+    pub(super) avoidance: Avoidance,
     console: Console,
     images: ImageDigests,
     /// The runs with a shared folder that this process has submitted.
@@ -111,9 +117,13 @@ impl SlurmAdapter {
         let chips = Chips::new(&site.chip_names, &pools)?;
         let layout = Layout { converter: Arc::clone(&converter), config: config.clone(), chips, declared: pools };
         let rule_notes = problems.iter().map(|problem| format!("{}: {}", problem.path.display(), problem.why));
+        let nodes = Arc::new(Nodes::new(Arc::clone(&accounts.main), layout));
+        let profiles = Profiles::new(config.clone(), Arc::clone(&accounts), Arc::clone(&converter), Arc::clone(&nodes));
         let adapter = Arc::new(Self {
             jobs: Arc::new(Jobs::new(Arc::clone(&accounts), Arc::clone(&converter), &owner, before)),
-            nodes: Arc::new(Nodes::new(Arc::clone(&accounts.main), layout)),
+            nodes,
+            profiles: Arc::new(profiles),
+            avoidance: Avoidance::default(),
             gatherer: Arc::new(Gatherer::new(Arc::clone(&accounts), Arc::clone(&converter), config.array_max)),
             console: Console::new(&config),
             images: ImageDigests::default(),
@@ -128,7 +138,7 @@ impl SlurmAdapter {
         Ok(adapter)
     }
 
-    /// Loads the jobs, nodes and limits until `deadline` at the latest, and keeps them current in the background.
+    /// Loads the jobs, nodes, limits and profiles until `deadline` at the latest, and keeps them current in the background.
     async fn start(self: &Arc<Self>, deadline: tokio::time::Instant) {
         let this = Arc::clone(self);
         let first = tokio::spawn(async move {
@@ -137,6 +147,7 @@ impl SlurmAdapter {
             let (jobs, nodes) = (this.jobs.poll(Duration::ZERO), this.nodes.cluster(Duration::ZERO));
             let reservations = this.nodes.refresh_reservations(Duration::ZERO);
             let _ = tokio::join!(jobs, nodes, reservations, this.nodes.refresh_accounting());
+            this.measure_profiles().await;
         });
         let _ = tokio::time::timeout_at(deadline, first).await;
         self.repeat(|this| async move {
@@ -163,6 +174,14 @@ impl SlurmAdapter {
             this.accounts.renew_logins().await;
             this.poll()
         });
+        self.repeat(|this| async move {
+            if !this.avoidance.is_empty()
+                && let Ok(cluster) = this.nodes.cluster(this.poll()).await
+            {
+                this.avoidance.reconsider(&cluster, &this.jobs, &this.accounts).await;
+            }
+            this.jobs.poller.background_pace(this.poll())
+        });
         if self.config.rules_dir.is_some() {
             self.repeat(|this| async move {
                 let problems = this.converter.reload();
@@ -171,6 +190,44 @@ impl SlurmAdapter {
                 this.poll()
             });
         }
+    }
+
+    /// Measures the pools' profiles, so that the health shows a pool that refuses jobs before a task finds out.
+    async fn measure_profiles(&self) {
+        if !self.accounts.main.has_dry_run() {
+            return;
+        }
+        let Ok(cluster) = self.nodes.newest(self.poll() * 5).await else { return };
+
+        let began = Instant::now();
+        let mut wanted = Vec::new();
+        for origin in self.origins() {
+            wanted.extend(cluster.pools.iter().map(|pool| (&pool.name, self.site.options(&pool.name, origin))));
+        }
+        for (pool, options) in wanted.into_iter().take(PROFILES_AT_START_MAX) {
+            self.profiles.measure(pool, &options, began).await;
+        }
+    }
+
+    /// The origins that have options of their own, after `None` for all others.
+    fn origins(&self) -> Vec<Option<&str>> {
+        [None].into_iter().chain(self.site.origins.keys().map(|origin| Some(origin.as_str()))).collect()
+    }
+
+    /// The loosest limits that any origin's jobs have in a pool, or in one of its classes.
+    fn loosest_limits(&self, cluster: &Cluster, pool: &str, class: Option<&str>) -> JobLimits {
+        let limits = self.origins().into_iter().map(|origin| {
+            let options = self.site.options(pool, origin);
+            self.nodes.job_limits(cluster, pool, class, &options.with_account_of(&self.profiles.of(pool, &options)))
+        });
+        limits.reduce(JobLimits::looser).unwrap_or_default()
+    }
+
+    /// The configured `srun`, or else the login node's if a job's `PATH` would lack it.
+    fn srun(&self) -> String {
+        let is_in_path = |path: &String| PATH.split(':').any(|folder| *path == format!("{folder}/srun"));
+        let found = self.accounts.main.srun().filter(|path| self.config.srun == "srun" && !is_in_path(path));
+        found.unwrap_or_else(|| self.config.srun.clone())
     }
 
     /// Runs `work` until the adapter is dropped, each time after the pause that it returned.
@@ -190,7 +247,11 @@ impl SlurmAdapter {
     }
 
     fn options_of(&self, request: &RunRequest) -> JobOptions {
-        self.site.options(&request.pool, request.env.get(ORIGIN_VARIABLE).map(String::as_str))
+        let mut options = self.site.options(&request.pool, request.env.get(ORIGIN_VARIABLE).map(String::as_str));
+        if request.env.contains_key(RESTORED_VARIABLE) && options.resume_qos.is_some() {
+            options.qos = options.resume_qos.take();
+        }
+        options
     }
 
     /// The URL of the relay, if there is one and it may carry this ticket. The node takes a gateway on loopback for
@@ -206,16 +267,20 @@ impl SlurmAdapter {
     }
 
     /// Validates a run and builds the input of the `submit` rule for its job.
-    async fn source(&self, request: &RunRequest, ticket: &RunnerTicket) -> Result<serde_json::Value, AdapterError> {
+    async fn source(
+        &self,
+        request: &RunRequest,
+        ticket: &RunnerTicket,
+        profile: &Profile,
+    ) -> Result<serde_json::Value, AdapterError> {
         if request.command.first().is_none_or(String::is_empty) {
             return Err(AdapterError::fatal(ReasonCode::InvalidTask, "command: expected a program"));
         }
         let cluster = self.nodes.newest(self.poll() * 5).await?;
         let api = self.accounts.main.version().await?;
-        let mut options = self.options_of(request);
-        if request.env.contains_key(RESTORED_VARIABLE) && options.resume_qos.is_some() {
-            options.qos = options.resume_qos.take();
-        }
+        let options = self.options_of(request).with_account_of(profile);
+        let need = profile.request_for(&request.need, &cluster, &request.pool, &request.class);
+        let request = &RunRequest { need, ..request.clone() };
 
         let age = if has_checkpoint(request) { Duration::ZERO } else { self.poll() * 2 };
         self.nodes.refresh_reservations(age).await;
@@ -226,10 +291,12 @@ impl SlurmAdapter {
             JobTime::of_run(request, ticket.linger_ms, limits)?
         };
 
+        let srun = self.srun();
         let script = Script {
             config: &self.config,
             site: &self.site,
             request,
+            srun: &srun,
             preamble: options.preamble.as_deref(),
             chip: chip_of(&cluster, &request.pool, &request.class, &request.need).map(|chip| chip.model.as_str()),
             needs_step: has_checkpoint(request) || grace_ms(request).is_some() || request.need.chip_milli > 0,
@@ -249,6 +316,7 @@ impl SlurmAdapter {
         ];
         let variables = variables.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
         let fabric = self.site.fabric.of_pool(&request.pool).job_variables();
+        let suspects = Suspects::of(request, &cluster);
         let job = JobSpec {
             tag: &name_of(&request.key),
             pool: &request.pool,
@@ -258,12 +326,62 @@ impl SlurmAdapter {
             env: fabric.into_iter().chain(ticket.variables_for(request)).chain(variables).collect(),
             time,
             limit_signal: self.site.limit_signal(&self.config),
-            avoid: request.env.get(AVOID_HOSTS_VARIABLE).map_or("", String::as_str),
+            avoid: suspects.as_ref().map_or(&[], |suspects| &suspects.names),
             ranks: request.ranks,
             options: &options,
+            profile,
             limits,
         };
-        job.source(&self.config, &cluster, api)
+        let source = job.source(&self.config, &cluster, api)?;
+
+        if let Some(suspects) = suspects {
+            let excluded = serde_json::from_value(source["exclude"].clone()).unwrap_or_default();
+            self.avoidance.add(name_of(&request.key), suspects, excluded);
+        }
+        Ok(source)
+    }
+
+    /// Submits a run's job. The inner error is a final refusal by Slurm.
+    async fn submit_run(&self, request: &RunRequest, ticket: &RunnerTicket, profile: &Profile) -> Reply<()> {
+        let name = name_of(&request.key);
+        let source = self.source(request, ticket, profile).await?;
+        let signal_seconds = source["signal_seconds"].as_u64().unwrap_or(0);
+        let document = self.converter.submission(&request.pool, &source)?;
+        let hold = hold_name(&request.key);
+        let age = self.jobs.poller.background_pace(self.poll()) * 2;
+        let user = self.options_of(request).user;
+        let pool = request.pool.clone();
+        let is_single = request.ranks == 1;
+
+        let jobs = Arc::clone(&self.jobs);
+        let gatherer = Arc::clone(&self.gatherer);
+        let accounts = Arc::clone(&self.accounts);
+        let submission = async move {
+            // Cancel the run's placeholder job, so that the run can use the capacity.
+            if jobs.named(&hold, age).await?.values().any(is_live) {
+                jobs.cancel(&hold).await?;
+            }
+            let user = user.as_deref();
+            let send = async {
+                if is_single && let Some(sent) = gatherer.join(&pool, user, source).await {
+                    return sent;
+                }
+                accounts.of(user).submit(&document).await
+            };
+            jobs.submit(&name, user, signal_seconds, send, age).await
+        };
+
+        let outcome = if self.site.commands.is_some() {
+            // A slow login node may need longer than the node waits. The node's retry then finds the job.
+            let outcome = tokio::spawn(submission).await;
+            outcome.map_err(|error| AdapterError::passing(ReasonCode::AdapterDown, error.to_string()))?
+        } else {
+            submission.await
+        };
+        match outcome {
+            Err(error) if error.retryable => Err(error),
+            outcome => Ok(outcome),
+        }
     }
 
     /// Has a job delete a run's shared folder, unless its runner has.
@@ -291,8 +409,7 @@ impl SlurmAdapter {
             return self.run_deletion(&name, pool, &self.site.options(pool, None), program).await;
         }
 
-        let origins = self.site.origins.keys().map(|origin| Some(origin.as_str())).chain([None]);
-        let options = origins.map(|origin| self.site.options(pool, origin));
+        let options = self.origins().into_iter().rev().map(|origin| self.site.options(pool, origin));
         let by_user: BTreeMap<_, _> = options.map(|options| (options.user.clone(), options)).collect();
         let mut deletions = Vec::new();
         for (user, options) in by_user {
@@ -305,7 +422,8 @@ impl SlurmAdapter {
     }
 
     /// Submits the job `name`, which deletes a folder, unless there is one. Returns whether one has finished.
-    async fn run_deletion(
+    /// Fails after an earlier job has failed, so that the node reports it.
+    pub(super) async fn run_deletion(
         &self,
         name: &str,
         pool: &str,
@@ -313,32 +431,55 @@ impl SlurmAdapter {
         program: Vec<String>,
     ) -> Result<bool, AdapterError> {
         let jobs = self.jobs.named(name, Duration::ZERO).await?;
-        let is_done = jobs.values().any(|job| job.job_state == "COMPLETED");
-        if is_done || jobs.values().any(is_live) {
-            return Ok(is_done);
+        if jobs.values().any(|job| job.job_state == "COMPLETED") {
+            return Ok(true);
         }
+
+        if !jobs.values().any(is_live) {
+            let began = Instant::now();
+            let profile = self.profiles.of(pool, options);
+            match self.submit_deletion(name, pool, options, &profile, &program).await {
+                Err(refusal) if !refusal.retryable => {
+                    let measured = self.profiles.measure(pool, options, began).await;
+                    if measured == profile {
+                        return Err(refusal);
+                    }
+                    self.submit_deletion(name, pool, options, &measured, &program).await?;
+                }
+                outcome => outcome?,
+            }
+        }
+
+        // A job that reaches its time limit has made progress.
+        let Some(failed) = jobs.values().rfind(|job| !is_live(job) && job.job_state != "TIMEOUT") else {
+            return Ok(false);
+        };
+        let fallback = || format!("Slurm: job {} ended as {}", failed.job_id, failed.job_state);
+        let why = failed.verdict.as_ref().map_or_else(fallback, |verdict| verdict.detail.clone());
+        Err(AdapterError::passing(ReasonCode::AdapterDown, why))
+    }
+
+    async fn submit_deletion(
+        &self,
+        name: &str,
+        pool: &str,
+        options: &JobOptions,
+        profile: &Profile,
+        program: &[String],
+    ) -> Result<(), AdapterError> {
         let cluster = self.nodes.newest(self.poll() * 5).await?;
-        let classes = cluster.pools.iter().filter(|spec| spec.name == pool).flat_map(|spec| &spec.classes);
-        let class = classes.min_by_key(|class| class.per_server.chip_milli).map_or("", |class| class.name.as_str());
-        let limits = self.nodes.job_limits(&cluster, pool, options);
+        let size = profile.smallest(&cluster, pool);
+        let limits = self.nodes.job_limits(&cluster, pool, Some(&size.class), &options.with_account_of(profile));
         let job = JobSpec {
             tag: name,
-            pool,
-            class,
-            need: &Quantity { cpu_milli: 1000, memory_bytes: 256 << 20, ..Quantity::default() },
-            program,
-            env: BTreeMap::from([("PATH".to_owned(), PATH.to_owned())]),
-            time: JobTime::within(DELETION_MS, 0, limits),
-            limit_signal: self.site.limit_signal(&self.config),
-            avoid: "",
-            ranks: 1,
-            options,
-            limits,
+            program: program.to_vec(),
+            ..JobSpec::housekeeping(pool, &size, DELETION_MS, options, profile, limits)
         };
+
         let source = job.source(&self.config, &cluster, self.accounts.main.version().await?)?;
         let document = self.converter.submission(pool, &source)?;
         let user = options.user.as_deref();
-        self.jobs.submit(name, user, 0, self.accounts.of(user).submit(&document), Duration::ZERO).await.map(|()| false)
+        self.jobs.submit(name, user, 0, self.accounts.of(user).submit(&document), Duration::ZERO).await
     }
 
     /// Polls the jobs named `name` until `wanted` holds. Returns `false` on timeout.
@@ -410,6 +551,7 @@ impl Adapter for SlurmAdapter {
         notes.extend(self.jobs.poller.notes());
         notes.extend(health::warnings(&self.config, &self.site, &self.accounts.main.user()));
         notes.extend(self.nodes.notes());
+        notes.extend(self.profiles.notes());
         notes.extend(lock(&self.rule_notes).iter().cloned());
         AdapterHealth { ready, notes }
     }
@@ -430,9 +572,7 @@ impl Adapter for SlurmAdapter {
     async fn limits(&self) -> Result<BTreeMap<String, PoolLimits>, AdapterError> {
         let cluster = self.nodes.newest(self.poll() * 5).await?;
         let of_pool = |pool: &PoolSpec| {
-            let of = |origin| self.nodes.job_limits(&cluster, &pool.name, &self.site.options(&pool.name, origin));
-            let loosest =
-                self.site.origins.keys().map(|name| of(Some(name.as_str()))).fold(of(None), JobLimits::looser);
+            let loosest = self.loosest_limits(&cluster, &pool.name, None);
             let mut limits = PoolLimits {
                 runtime_ms_max: loosest.minutes.map(|minutes| minutes.saturating_mul(60_000)),
                 ranks_max: loosest.nodes.and_then(|nodes| nodes.try_into().ok()),
@@ -441,6 +581,14 @@ impl Adapter for SlurmAdapter {
             };
             for server in cluster.servers.values().filter(|server| server.pool == pool.name) {
                 gres::allow_amounts(&mut limits, server);
+            }
+
+            for class in &pool.classes {
+                let devices_max = self.loosest_limits(&cluster, &pool.name, Some(&class.name)).devices;
+                let dies = class.chip.as_ref().map_or(1, |chip| devices_per_chip(&chip.model));
+                if let Some((amounts, devices_max)) = limits.chip_amounts.get_mut(&class.name).zip(devices_max) {
+                    amounts.retain(|milli| milli.div_ceil(1000) * u64::from(dies) <= devices_max);
+                }
             }
             (pool.name.clone(), limits)
         };
@@ -465,41 +613,19 @@ impl Adapter for SlurmAdapter {
             lock(&self.shared_runs).insert(request.key, run);
         }
 
-        let name = name_of(&request.key);
-        let source = self.source(&request, &ticket).await?;
-        let signal_seconds = source["signal_seconds"].as_u64().unwrap_or(0);
-        let document = self.converter.submission(&request.pool, &source)?;
-        let hold = hold_name(&request.key);
-        let age = self.jobs.poller.background_pace(self.poll()) * 2;
-        let user = self.options_of(&request).user;
-        let pool = request.pool.clone();
-        let is_single = request.ranks == 1;
-
-        let jobs = Arc::clone(&self.jobs);
-        let gatherer = Arc::clone(&self.gatherer);
-        let accounts = Arc::clone(&self.accounts);
-        let submission = async move {
-            // Cancel the run's placeholder job, so that the run can use the capacity.
-            if jobs.named(&hold, age).await?.values().any(is_live) {
-                jobs.cancel(&hold).await?;
+        let began = Instant::now();
+        let options = self.options_of(&request);
+        let profile = self.profiles.of(&request.pool, &options);
+        if let Err(refusal) = self.submit_run(&request, &ticket, &profile).await? {
+            // The site's rules may have changed.
+            let measured = self.profiles.measure(&request.pool, &options, began).await;
+            if measured == profile {
+                return Err(refusal);
             }
-            let user = user.as_deref();
-            let send = async {
-                if is_single && let Some(sent) = gatherer.join(&pool, user, source).await {
-                    return sent;
-                }
-                accounts.of(user).submit(&document).await
-            };
-            jobs.submit(&name, user, signal_seconds, send, age).await
-        };
-
-        if self.site.commands.is_some() {
-            // A slow login node may need longer than the node waits. The node's retry then finds the job.
-            let outcome = tokio::spawn(submission).await;
-            outcome.map_err(|error| AdapterError::passing(ReasonCode::AdapterDown, error.to_string()))??;
-        } else {
-            submission.await?;
+            self.submit_run(&request, &ticket, &measured).await??;
         }
+
+        self.profiles.note_acceptance(&request.pool, options);
         Ok(RunStatus { key: request.key, state: RunState::Starting })
     }
 
@@ -541,6 +667,7 @@ impl Adapter for SlurmAdapter {
 
     async fn remove(&self, key: RunKey) -> Result<(), AdapterError> {
         self.images.forget(key);
+        self.avoidance.forget(&name_of(&key));
         if let Err(error) = self.delete_shared_folder(&key).await {
             tracing::warn!(task_id = %key.task, %error, "failed to delete a shared folder; a later job will");
         }
@@ -590,20 +717,15 @@ impl Adapter for SlurmAdapter {
         let seconds = format!("{}.{:03}", request.ttl_ms / 1000, request.ttl_ms % 1000);
         let cluster = self.nodes.newest(self.poll() * 5).await?;
         let options = self.site.options(&request.pool, None);
-        let limits = self.nodes.job_limits(&cluster, &request.pool, &options);
+        let profile = self.profiles.of(&request.pool, &options);
+        let need = profile.request_for(&request.need, &cluster, &request.pool, &request.class);
+        let size = JobSize { class: request.class.clone(), need };
+        let limits =
+            self.nodes.job_limits(&cluster, &request.pool, Some(&size.class), &options.with_account_of(&profile));
         let job = JobSpec {
             tag: &name,
-            pool: &request.pool,
-            class: &request.class,
-            need: &request.need,
             program: vec!["/bin/sleep".to_owned(), seconds],
-            env: BTreeMap::from([("PATH".to_owned(), PATH.to_owned())]),
-            time: JobTime::within(request.ttl_ms, 0, limits),
-            limit_signal: self.site.limit_signal(&self.config),
-            avoid: "",
-            ranks: 1,
-            options: &options,
-            limits,
+            ..JobSpec::housekeeping(&request.pool, &size, request.ttl_ms, &options, &profile, limits)
         };
         let source = job.source(&self.config, &cluster, self.accounts.main.version().await?)?;
         let document = self.converter.submission(&request.pool, &source)?;

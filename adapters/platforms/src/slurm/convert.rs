@@ -189,16 +189,18 @@ impl Converter {
     /// Builds the body of a job submission.
     pub fn submission(&self, pool: &str, source: &Value) -> Result<Value, AdapterError> {
         let mut source = source.clone();
-        let timing = source.as_object_mut().and_then(|source| source.remove("timing"));
+        let inputs = ["timing", "memory"].map(|section| Some((section, source.as_object_mut()?.remove(section)?)));
         let mut document = self.submit_section(pool, &source)?;
-        let Some(timing) = timing else { return Ok(document) };
 
-        // An operator's file may be older than this section.
-        let rules = self.rules(pool);
-        let rules = if rules.has(Direction::South, "timing") { &rules } else { &self.built_in };
-        let fields = rules.convert(Direction::South, "timing", &timing).map_err(|error| rule(&error))?;
-        if let (Some(job), Value::Object(fields)) = (document.get_mut("job").and_then(Value::as_object_mut), fields) {
-            job.extend(fields);
+        for (section, input) in inputs.into_iter().flatten() {
+            // An operator's file may be older than this section.
+            let rules = self.rules(pool);
+            let rules = if rules.has(Direction::South, section) { &rules } else { &self.built_in };
+            let fields = rules.convert(Direction::South, section, &input).map_err(|error| rule(&error))?;
+            if let (Some(job), Value::Object(fields)) = (document.get_mut("job").and_then(Value::as_object_mut), fields)
+            {
+                job.extend(fields);
+            }
         }
         Ok(document)
     }

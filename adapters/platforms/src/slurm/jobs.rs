@@ -7,7 +7,7 @@ use super::known::Known;
 use super::listing::COMMENT_PREFIX;
 use super::poller::Poller;
 use super::table::{authoritative_job, is_cancellable, is_live};
-use super::transport::SubmitOutcome;
+use super::transport::{SubmitOutcome, final_unless_transient};
 use adapter_contract::contract::{AdapterError, RunEvent, RunKey, RunState};
 use adapter_contract::sync::lock;
 use cpi::reason::ReasonCode;
@@ -123,7 +123,7 @@ impl Jobs {
             }
             Ok(Err(refused)) => {
                 lock(&self.unanswered).remove(name);
-                Err(refused)
+                Err(final_unless_transient(refused))
             }
             Err(unknown) => match self.named(name, Duration::ZERO).await {
                 Ok(jobs) if jobs.values().any(is_live) => Ok(()),

@@ -1,18 +1,28 @@
-//! The time and node limits of a job, from its partition, its QOS and its association.
+//! The limits of a job, from its partition, its QOS and its association.
 //!
 //! Source: Slurm, "Resource Limits", Hierarchy.
 
 use super::answers::{Partition, limit, text, words};
+use super::gres::Gres;
 use super::site::JobOptions;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The limits of one job. `None` is unlimited or unknown.
+/// The limits of one job, over all its nodes. `None` is unlimited or unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct JobLimits {
     pub minutes: Option<u64>,
     pub nodes: Option<u64>,
+    pub cores: Option<u64>,
+    pub memory_mib: Option<u64>,
+    /// Of its class's GRES.
+    pub devices: Option<u64>,
+    pub devices_min: Option<u64>,
 }
+
+/// The limits of a QOS or an association: per job, per user, per account, and for all its jobs together. Each is resolved
+/// on its own, and a single job can exceed none of them.
+type ScopedLimits = [JobLimits; 4];
 
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct Qos {
@@ -46,40 +56,86 @@ pub(super) struct Accounting {
     pub associations: Vec<Association>,
 }
 
-/// The node count in a list of trackable resources.
-fn nodes_in(tres: &Value) -> Option<u64> {
-    limit(&tres.as_array()?.iter().find(|entry| entry["type"] == "node")?["count"])
+/// The count of one resource in a list of trackable resources.
+fn count_in(tres: &Value, kind: &str, name: &str) -> Option<u64> {
+    let is_wanted = |entry: &&Value| entry["type"] == kind && entry["name"].as_str().unwrap_or_default() == name;
+    let count = &tres.as_array()?.iter().find(is_wanted)?["count"];
+    if *count == 0 { Some(0) } else { limit(count) }
+}
+
+/// The counts that apply to `gres`, with and without its type.
+fn devices_in(tres: &Value, gres: Option<&Gres>) -> Vec<u64> {
+    let names = gres.into_iter().flat_map(|gres| [gres.name.clone(), format!("{}:{}", gres.name, gres.kind)]);
+    names.filter_map(|name| count_in(tres, "gres", &name)).collect()
+}
+
+fn scoped_limits(tres: &Value, gres: Option<&Gres>) -> ScopedLimits {
+    [&tres["per"]["job"], &tres["per"]["user"], &tres["per"]["account"], &tres["total"]].map(|list| JobLimits {
+        nodes: count_in(list, "node", ""),
+        cores: count_in(list, "cpu", ""),
+        memory_mib: count_in(list, "mem", ""),
+        devices: devices_in(list, gres).into_iter().min(),
+        ..JobLimits::default()
+    })
+}
+
+fn least(a: Option<u64>, b: Option<u64>) -> Option<u64> {
+    a.into_iter().chain(b).min()
 }
 
 impl JobLimits {
+    pub fn of_minutes(minutes: Option<u64>) -> Self {
+        Self { minutes, ..Self::default() }
+    }
+
+    /// Combines the upper limits with `upper`, and the lower one with `lower`.
+    fn merge<F>(self, other: Self, upper: F, lower: fn(Option<u64>, Option<u64>) -> Option<u64>) -> Self
+    where
+        F: Fn(Option<u64>, Option<u64>) -> Option<u64>,
+    {
+        Self {
+            minutes: upper(self.minutes, other.minutes),
+            nodes: upper(self.nodes, other.nodes),
+            cores: upper(self.cores, other.cores),
+            memory_mib: upper(self.memory_mib, other.memory_mib),
+            devices: upper(self.devices, other.devices),
+            devices_min: lower(self.devices_min, other.devices_min),
+        }
+    }
+
     fn or(self, fallback: Self) -> Self {
-        Self { minutes: self.minutes.or(fallback.minutes), nodes: self.nodes.or(fallback.nodes) }
+        self.merge(fallback, Option::or, Option::or)
     }
 
     /// The limits that admit only the jobs that both admit.
     pub fn tighter(self, other: Self) -> Self {
-        let min = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
-        Self { minutes: min(self.minutes, other.minutes), nodes: min(self.nodes, other.nodes) }
+        self.merge(other, least, Ord::max)
     }
 
     /// The limits that admit every job that either admits.
     pub fn looser(self, other: Self) -> Self {
-        let max = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
-        Self { minutes: max(self.minutes, other.minutes), nodes: max(self.nodes, other.nodes) }
+        self.merge(other, |a, b| Some(a?.max(b?)), Ord::min)
     }
 }
 
 impl Qos {
-    fn job_limits(&self) -> JobLimits {
-        let max = &self.limits["max"];
-        JobLimits { minutes: limit(&max["wall_clock"]["per"]["job"]), nodes: nodes_in(&max["tres"]["per"]["job"]) }
+    fn limits(&self, gres: Option<&Gres>) -> ScopedLimits {
+        let mut limits = scoped_limits(&self.limits["max"]["tres"], gres);
+        limits[0].minutes = limit(&self.limits["max"]["wall_clock"]["per"]["job"]);
+        limits[0].devices_min = devices_in(&self.limits["min"]["tres"]["per"]["job"], gres).into_iter().max();
+        limits
     }
 }
 
 impl Association {
-    fn job_limits(&self) -> JobLimits {
-        let max = &self.max;
-        JobLimits { minutes: limit(&max["jobs"]["per"]["wall_clock"]), nodes: nodes_in(&max["tres"]["per"]["job"]) }
+    fn limits(&self, gres: Option<&Gres>) -> ScopedLimits {
+        let mut limits = scoped_limits(&self.max["tres"], gres);
+        limits[0].minutes = limit(&self.max["jobs"]["per"]["wall_clock"]);
+        limits
+    }
+
+    fn is_default(&self) -> bool {
+        self.is_default == true || self.is_default == 1
     }
 
     fn default_qos(&self) -> &str {
@@ -92,22 +148,36 @@ impl Association {
 }
 
 impl Accounting {
-    /// The limits of a job with these options. `partition` is `None` if Slurm hides it.
-    pub fn job_limits(&self, name: &str, partition: Option<&Partition>, options: &JobOptions) -> JobLimits {
+    /// The user's accounts, the default one first.
+    pub fn accounts(&self) -> Vec<&str> {
+        let mut all: Vec<&Association> = self.associations.iter().collect();
+        all.sort_by_key(|one| (!one.is_default(), one.account.clone()));
+        all.dedup_by(|one, other| one.account == other.account);
+        all.into_iter().map(|one| one.account.as_str()).collect()
+    }
+
+    /// The limits of a job with these options, on nodes that have `gres`. `partition` is `None` if Slurm hides it.
+    pub fn job_limits(
+        &self,
+        name: &str,
+        partition: Option<&Partition>,
+        options: &JobOptions,
+        gres: Option<&Gres>,
+    ) -> JobLimits {
         let has_account = |one: &&Association| match &options.account {
             Some(account) => one.account.eq_ignore_ascii_case(account),
-            None => one.is_default == true || one.is_default == 1,
+            None => one.is_default(),
         };
         let of_partition = |name: &str| {
             // The associations are the main account's.
             let own = self.associations.iter().filter(|_| options.user.is_none());
             let matching = own.filter(has_account).filter(|one| one.partition == name);
             // One slurmdbd may serve several clusters, and old releases do not say which one this is.
-            matching.map(|one| self.combine(partition, Some(one), options)).reduce(JobLimits::looser)
+            matching.map(|one| self.combine(partition, Some(one), options, gres)).reduce(JobLimits::looser)
         };
         let found = of_partition(name).or_else(|| of_partition(""));
-        let found = found.unwrap_or_else(|| self.combine(partition, None, options));
-        found.tighter(JobLimits { minutes: options.max_time_minutes, nodes: None })
+        let found = found.unwrap_or_else(|| self.combine(partition, None, options, gres));
+        found.tighter(JobLimits::of_minutes(options.max_time_minutes))
     }
 
     fn combine(
@@ -115,6 +185,7 @@ impl Accounting {
         partition: Option<&Partition>,
         association: Option<&Association>,
         options: &JobOptions,
+        gres: Option<&Gres>,
     ) -> JobLimits {
         let find = |name: Option<&str>| self.qos.iter().find(|qos| name.is_some_and(|name| qos.name == name));
         let of_job = find(options.qos.as_deref().or(association.map(Association::default_qos)));
@@ -123,10 +194,16 @@ impl Accounting {
         if has_flag("OVERRIDE_PARTITION_QOS") {
             order.reverse();
         }
-        let limits = order.into_iter().flatten().map(Qos::job_limits).chain(association.map(Association::job_limits));
-        limits.fold(JobLimits::default(), JobLimits::or).tighter(JobLimits {
+        let of_qos = order.into_iter().flatten().map(|qos| qos.limits(gres));
+        let mut scopes = ScopedLimits::default();
+        for limits in of_qos.chain(association.map(|association| association.limits(gres))) {
+            scopes = std::array::from_fn(|scope| scopes[scope].or(limits[scope]));
+        }
+
+        scopes.into_iter().fold(JobLimits::default(), JobLimits::tighter).tighter(JobLimits {
             minutes: partition.and_then(Partition::minutes_max).filter(|_| !has_flag("PARTITION_TIME_LIMIT")),
             nodes: partition.and_then(Partition::nodes_max).filter(|_| !has_flag("PARTITION_MAXIMUM_NODE")),
+            ..JobLimits::default()
         })
     }
 }
@@ -164,7 +241,7 @@ mod tests {
                 qos: qos.map(str::to_owned),
                 ..JobOptions::default()
             };
-            let limits = accounting.job_limits("p", Some(&serde_json::from_value(partition).unwrap()), &options);
+            let limits = accounting.job_limits("p", Some(&serde_json::from_value(partition).unwrap()), &options, None);
             assert_eq!(limits.nodes, Some(4));
             limits.minutes.unwrap()
         };

@@ -4,6 +4,8 @@
 //!  SlurmAdapter -- Jobs (by tag) -- Poller -- Table -- Accounts -- Transport -+- Rest --- slurmrestd
 //!       |--------- Nodes (servers, classes, chips, limits) --------'      `- Commands --- ssh --- sbatch, squeue
 //!       |--------- JobSpec and Script: what a job requests, and what it executes
+//!       |--------- Profiles: the form in which the site accepts jobs, measured with trial jobs
+//!       |--------- Avoidance: lifts a waiting job's exclusion of suspect nodes
 //!       |--------- Gatherer: batches runs of the same shape into a job array
 //!       |--------- Console: reads the output of a job whose runner did not report
 //!       `--------- holds: a sleeping placeholder job reserves capacity for a run
@@ -17,6 +19,7 @@ mod accounts;
 mod adapter;
 mod answers;
 mod array;
+mod avoidance;
 mod backend;
 mod chips;
 mod classes;
@@ -37,6 +40,7 @@ mod maintenance;
 mod nodes;
 mod npus;
 mod poller;
+mod profile;
 mod reservation;
 mod rest;
 mod script;
@@ -46,6 +50,8 @@ mod site;
 mod stand_in;
 mod submission;
 mod table;
+#[cfg(test)]
+mod tests;
 mod timing;
 mod token;
 mod transport;

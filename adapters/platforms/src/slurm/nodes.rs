@@ -93,21 +93,24 @@ impl Nodes {
         request: &RunRequest,
         options: &JobOptions,
     ) -> (JobLimits, Option<u64>) {
-        let limits = self.job_limits(cluster, &request.pool, options);
+        let limits = self.job_limits(cluster, &request.pool, Some(&request.class), options);
         let nodes = cluster.node_names(&request.pool, Some(&request.class));
 
         let reservations = lock(&self.reservations);
         let maintenance = self.maintenance(&reservations, &request.pool);
-        let gap = JobLimits { minutes: maintenance.gap_minutes(&nodes, request.ranks), nodes: None };
+        let gap = JobLimits::of_minutes(maintenance.gap_minutes(&nodes, request.ranks));
         (limits.tighter(gap), maintenance.minutes_left(&nodes, request.ranks))
     }
 
-    /// The limits of a job with these options in `pool`.
-    pub fn job_limits(&self, cluster: &Cluster, pool: &str, options: &JobOptions) -> JobLimits {
+    /// The limits of a job with these options in `pool`. Those on chips depend on its `class`.
+    pub fn job_limits(&self, cluster: &Cluster, pool: &str, class: Option<&str>, options: &JobOptions) -> JobLimits {
+        let node = cluster.hardware.values().find(|node| node.pool == pool && Some(node.class.as_str()) == class);
+        let gres = node.and_then(|node| node.gres.first());
+
         let name = self.layout.config.partition(pool);
-        let limits = lock(&self.accounting).job_limits(name, cluster.partitions.get(name), options);
+        let limits = lock(&self.accounting).job_limits(name, cluster.partitions.get(name), options, gres);
         let minutes = self.maintenance(&lock(&self.reservations), pool).gap_minutes(&cluster.node_names(pool, None), 1);
-        limits.tighter(JobLimits { minutes, nodes: None })
+        limits.tighter(JobLimits::of_minutes(minutes))
     }
 
     /// The cached snapshot, if its refresh started at most `age` before `asked`.

@@ -328,9 +328,31 @@ impl Transport for Rest {
             Some(number) if number > 0 => Ok(Ok(Handle { number, element: None })),
             _ if errors.is_empty() => Err(down("the submission returned no job ID")),
             _ => {
-                let refused = self.refusal(status, &errors);
+                // An invalid token and a site's `job_submit` plugin both cause an error without a number.
+                let is_unspecified = errors.iter().all(|error| error.number() <= 0)
+                    && errors.iter().any(|error| error.error.contains("Unspecified error"));
+                let mut refused = match is_unspecified && self.probe().await.is_ok() {
+                    true => self.converter.refusal(0, "the site's rules refuse the job"),
+                    false => self.refusal(status, &errors),
+                };
+
+                let body: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
+                if let Some(words) = body["job_submit_user_msg"].as_str().filter(|words| !words.is_empty()) {
+                    refused.reason.detail = format!("{}; {words:.500}", refused.reason.detail);
+                }
                 if refused.reason.code == ReasonCode::AdapterDown { Err(refused) } else { Ok(Err(refused)) }
             }
+        }
+    }
+
+    /// Submits the job held, and cancels it. Older versions of the API have no dry run.
+    async fn try_job(&self, document: &serde_json::Value) -> Reply<()> {
+        let mut held = document.clone();
+        held["job"]["hold"] = true.into();
+
+        match self.submit(&held).await? {
+            Ok(job) => self.delete(job).await.map(Ok),
+            Err(refused) => Ok(Err(refused)),
         }
     }
 

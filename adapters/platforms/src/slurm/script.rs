@@ -30,6 +30,8 @@ pub(super) struct Script<'a> {
     pub config: &'a SlurmConfig,
     pub site: &'a Site,
     pub request: &'a RunRequest,
+    /// The program on the cluster's nodes.
+    pub srun: &'a str,
     pub preamble: Option<&'a str>,
     /// The dictionary code of the run's chips, if it has any.
     pub chip: Option<&'a str>,
@@ -88,10 +90,14 @@ impl Script<'_> {
             script.push_str(&super::volumes::check_owner(&self.volumes()));
         }
         script.push_str(&super::shared::sweep(self.site.volumes_dir.as_deref(), self.request));
-        script.push_str(&super::npus::export(self.chip, &quote(&self.config.srun)));
+        script.push_str(&super::npus::export(self.chip, &quote(self.srun)));
         if self.needs_step && self.request.ranks <= 1 {
             // A node without `srun` can still run the task, without the warnings.
             script.push_str(&format!("set -- {}\ncommand -v \"$1\" >/dev/null || set --\n", self.srun()));
+        }
+        if self.request.ranks > 1 {
+            // Otherwise the first step, the download, would take the blame.
+            script.push_str(&format!("command -v {} >/dev/null || exit 127\n", quote(self.srun)));
         }
         if self.config.runner == DOWNLOAD {
             script.push_str(&self.with_download()?);
@@ -151,7 +157,7 @@ exit $causeway_code
         let kills = u8::from(self.config.runner != DOWNLOAD || self.request.image.is_some());
         format!(
             "{} --nodes={ranks} --ntasks={ranks} --cpus-per-task={cores} --kill-on-bad-exit={kills} --no-kill --wait=0 --export=ALL",
-            quote(&self.config.srun)
+            quote(self.srun)
         )
     }
 
@@ -220,8 +226,15 @@ mod tests {
         let (config, site) = Site::read(table).unwrap();
         let request = RunRequest { image: Some(image.to_owned()), ..request() };
         let chip = Some("NVH100S80");
-        let script =
-            Script { config: &config, site: &site, request: &request, preamble: None, chip, needs_step: false };
+        let script = Script {
+            config: &config,
+            site: &site,
+            request: &request,
+            srun: &config.srun,
+            preamble: None,
+            chip,
+            needs_step: false,
+        };
         let program = script.program()?;
         let output = std::process::Command::new(&program[0]).args(&program[1..]).output().unwrap();
         Ok(String::from_utf8(output.stdout).unwrap().trim().to_owned())
@@ -252,6 +265,7 @@ mod tests {
                 config: &config,
                 site: &site,
                 request: &request,
+                srun,
                 preamble: None,
                 chip: None,
                 needs_step: true,
@@ -293,8 +307,15 @@ mod tests {
         let code = |runner: &str, preamble| {
             let (config, site) = Site::read(json!({ "url": "unix:/s", "runner": runner })).unwrap();
             let request = RunRequest { image: None, ..request() };
-            let script =
-                Script { config: &config, site: &site, request: &request, preamble, chip: None, needs_step: false };
+            let script = Script {
+                config: &config,
+                site: &site,
+                request: &request,
+                srun: &config.srun,
+                preamble,
+                chip: None,
+                needs_step: false,
+            };
             let program = script.program().unwrap();
             let mut command = std::process::Command::new(&program[0]);
             let output = command.args(&program[1..]).env("HOME", dir.path()).output().unwrap();

@@ -4,6 +4,7 @@
 
 use super::commands::CommandSettings;
 use super::config::{DOWNLOAD, SlurmConfig};
+use super::profile::Profile;
 use super::token::TokenSource;
 use adapter_contract::Fabric;
 use adapter_contract::chips::ChipNames;
@@ -36,7 +37,7 @@ pub(super) enum LimitSignal {
 }
 
 /// Job options that a pool or an origin region can override. See [`JobOptions::schema`].
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct JobOptions {
     pub account: Option<String>,
@@ -115,6 +116,11 @@ impl JobOptions {
                 "description": "The longest time limit to request, for limits that the plugin cannot read." },
             "preamble": text("Shell code that a bash login shell runs before the runner, such as module load cuda. Exported variables reach the task.")
         })
+    }
+
+    /// These options, with the account that the site's profile has found.
+    pub fn with_account_of(&self, profile: &Profile) -> Self {
+        Self { account: self.account.clone().or_else(|| profile.account.clone()), ..self.clone() }
     }
 
     /// These options, with `fallback` for those that are not set.

@@ -4,14 +4,19 @@ use super::classes::{Cluster, Hardware};
 use super::config::SlurmConfig;
 use super::gres;
 use super::limits::JobLimits;
+use super::profile::{JobSize, MemoryForm, Profile};
 use super::site::{JobOptions, LimitSignal};
 use super::timing::JobTime;
+use adapter_contract::chips::devices_per_chip;
 use adapter_contract::contract::{AdapterError, has_servers};
 use adapter_contract::resources::Server;
 use cpi::reason::ReasonCode;
 use cpi::resource::{ChipModel, Quantity};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The `PATH` of a job.
+pub(super) const PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
 /// The parameters of a job to submit.
 pub(super) struct JobSpec<'a> {
@@ -23,11 +28,12 @@ pub(super) struct JobSpec<'a> {
     pub env: BTreeMap<String, String>,
     pub time: JobTime,
     pub limit_signal: LimitSignal,
-    /// The nodes that have failed this task, separated by commas.
-    pub avoid: &'a str,
+    /// The nodes to exclude because they have failed this task.
+    pub avoid: &'a [String],
     /// Number of nodes. Each gets the whole of `need`.
     pub ranks: u32,
     pub options: &'a JobOptions,
+    pub profile: &'a Profile,
     pub limits: JobLimits,
 }
 
@@ -46,15 +52,33 @@ fn all_of<'a>(expressions: impl Iterator<Item = &'a str>) -> Option<String> {
     grouped.reduce(|all, next| format!("{all}&{next}"))
 }
 
-/// The nodes in the list `avoid` that a job can exclude. Slurm refuses an unknown name, and a job that is left with too few
-/// `usable` nodes would still wait after the excluded ones have been repaired.
-fn nodes_to_avoid<'a>(avoid: &'a str, known: &[&str], usable: &[&str], ranks: u32) -> Vec<&'a str> {
-    let avoided: Vec<&str> = avoid.split(',').filter(|name| known.contains(name)).collect();
-    let others = usable.iter().filter(|name| !avoided.contains(name)).count();
-    if others >= ranks as usize { avoided } else { Vec::new() }
-}
+impl<'a> JobSpec<'a> {
+    /// A job on one node that is not a run, as yet without a name and a program.
+    pub fn housekeeping(
+        pool: &'a str,
+        size: &'a JobSize,
+        runtime_ms: u64,
+        options: &'a JobOptions,
+        profile: &'a Profile,
+        limits: JobLimits,
+    ) -> Self {
+        Self {
+            tag: "",
+            pool,
+            class: &size.class,
+            need: &size.need,
+            program: Vec::new(),
+            env: BTreeMap::from([("PATH".to_owned(), PATH.to_owned())]),
+            time: JobTime::within(runtime_ms, 0, limits),
+            limit_signal: LimitSignal::Term,
+            avoid: &[],
+            ranks: 1,
+            options,
+            profile,
+            limits,
+        }
+    }
 
-impl JobSpec<'_> {
     fn servers<'c>(&self, cluster: &'c Cluster) -> Vec<&'c Server> {
         cluster.servers.values().filter(|server| server.pool == self.pool && server.class == self.class).collect()
     }
@@ -77,12 +101,30 @@ impl JobSpec<'_> {
             return Err(AdapterError::fatal(ReasonCode::ShapeTooLarge, why));
         }
         has_servers(self.class, u32::try_from(servers.len()).unwrap_or(u32::MAX), self.ranks)?;
-        match self.limits.nodes.filter(|limit| u64::from(self.ranks) > *limit) {
-            None => Ok(()),
-            Some(limit) => {
-                let why = format!("Slurm limits jobs in pool {} to {limit} nodes", self.pool);
-                Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why))
+        self.check_limits(cluster)
+    }
+
+    /// Slurm accepts a job that exceeds a limit of its user or account, and keeps it pending for ever.
+    fn check_limits(&self, cluster: &Cluster) -> Result<(), AdapterError> {
+        let refuse = |why: String| Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
+        let dies = chip_of(cluster, self.pool, self.class, self.need).map_or(1, |chip| devices_per_chip(&chip.model));
+        let devices = self.need.chip_milli.div_ceil(1000).saturating_mul(dies.into());
+        let ranks = u64::from(self.ranks);
+
+        for (each, limit, unit) in [
+            (1, self.limits.nodes, "nodes"),
+            (self.need.cpu_milli.div_ceil(1000), self.limits.cores, "cores"),
+            (self.need.memory_bytes >> 20, self.limits.memory_mib, "MiB of memory"),
+            (devices, self.limits.devices, "accelerators"),
+        ] {
+            if let Some(limit) = limit.filter(|limit| each.saturating_mul(ranks) > *limit) {
+                return refuse(format!("Slurm limits jobs in pool {} to {limit} {unit}", self.pool));
             }
+        }
+
+        match self.limits.devices_min.filter(|least| devices.saturating_mul(ranks) < *least) {
+            Some(least) => refuse(format!("jobs in pool {} need {least} or more accelerators", self.pool)),
+            None => Ok(()),
         }
     }
 
@@ -154,7 +196,7 @@ impl JobSpec<'_> {
             "owner": config.owner,
             "partition": config.partition(self.pool),
             "reservation": config.reservations.get(self.pool),
-            "account": options.account,
+            "account": options.account.as_ref().or(self.profile.account.as_ref()),
             "qos": options.qos,
             "wckey": options.wckey,
             "licenses": options.licenses,
@@ -181,13 +223,18 @@ impl JobSpec<'_> {
         let features = [of_class, of_chip.filter(|feature| Some(*feature) != of_class), options.constraint.as_deref()];
         source["feature"] = json!(all_of(features.into_iter().flatten()));
 
-        let usable = servers.iter().filter(|server| server.schedulable);
-        let usable: Vec<&str> =
-            usable.filter_map(|server| Some(cluster.hardware.get(&server.id)?.name.as_str())).collect();
-        let avoided = nodes_to_avoid(self.avoid, &cluster.node_names(self.pool, Some(self.class)), &usable, self.ranks);
-        if !avoided.is_empty() {
+        if !self.avoid.is_empty() {
             let rivals = source["exclude"].as_array().cloned().unwrap_or_default();
-            source["exclude"] = rivals.into_iter().chain(avoided.into_iter().map(Value::from)).collect();
+            source["exclude"] = rivals.into_iter().chain(self.avoid.iter().map(|name| json!(name))).collect();
+        }
+
+        if self.profile.memory != MemoryForm::PerNode {
+            source["need"]["memory_bytes"] = json!(0);
+        }
+        if self.profile.memory == MemoryForm::PerCore && self.need.memory_bytes > 0 {
+            let cores = self.need.cpu_milli.div_ceil(1000).max(1);
+            source["memory"] =
+                json!({ "api": api, "per_core_mib": self.need.memory_bytes.div_ceil(1 << 20).div_ceil(cores) });
         }
         Ok(source)
     }
@@ -196,14 +243,6 @@ impl JobSpec<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_bad_node_is_excluded_only_if_the_job_can_do_without_it() {
-        let known = ["n1", "n2", "n3"];
-        assert_eq!(nodes_to_avoid("gone,n2", &known, &known, 2), ["n2"]);
-        assert!(nodes_to_avoid("n2", &known, &known[..2], 2).is_empty());
-        assert!(nodes_to_avoid("", &known, &known, 2).is_empty());
-    }
 
     #[test]
     fn alternatives_are_grouped_when_features_are_joined() {

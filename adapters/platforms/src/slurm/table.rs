@@ -2,6 +2,7 @@
 
 use super::answers::Job;
 use super::verdict;
+use cpi::reason::Reason;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -101,6 +102,14 @@ impl Table {
     pub fn all(&self) -> ByName {
         let all = self.records.keys().map(|name| (name.clone(), self.named(name)));
         all.filter(|(_, jobs)| !jobs.is_empty()).collect()
+    }
+
+    /// Ends the run of a job that has not started. The next poll cancels the job.
+    pub fn end_if_pending(&mut self, name: &str, reason: &Reason) {
+        let records = self.records.get_mut(name).into_iter().flat_map(BTreeMap::values_mut);
+        for record in records.filter(|record| record.job.job_state == "PENDING") {
+            record.job.verdict.get_or_insert_with(|| reason.clone());
+        }
     }
 
     /// Hides the jobs of a removed run.

@@ -94,7 +94,7 @@ impl JobTime {
         // A job that would mostly fetch and save is better started after the maintenance.
         let useful_ms = notice_ms.saturating_add(sending_ms(runner_input_bytes(request))).saturating_mul(2);
         let window = minutes_left.filter(|left| left.saturating_mul(MINUTE_MS) >= useful_ms);
-        let limits = limits.tighter(JobLimits { minutes: window, nodes: None });
+        let limits = limits.tighter(JobLimits::of_minutes(window));
 
         let mut time = Self::within(whole.runtime_ms, linger_ms, limits);
         if time != whole {
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn margin_yields_to_the_limit_but_the_tasks_time_does_not() {
-        let limits = JobLimits { minutes: Some(60), nodes: None };
+        let limits = JobLimits::of_minutes(Some(60));
         let time = |minutes: u64| {
             let env = BTreeMap::from([(GRACE_VARIABLE.to_owned(), "90000".to_owned())]);
             let request = RunRequest { max_runtime_ms: minutes * MINUTE_MS, env, ..request() };
@@ -135,7 +135,7 @@ mod tests {
         let mut request = RunRequest { max_runtime_ms: 14 * DAY * MINUTE_MS, ..request() };
         request.need.storage_bytes = 120 << 30;
         let part = |minutes, minutes_left| {
-            let time = JobTime::of_part(&request, 0, JobLimits { minutes, nodes: None }, minutes_left);
+            let time = JobTime::of_part(&request, 0, JobLimits::of_minutes(minutes), minutes_left);
             (time.minutes(), time.signal_seconds / 60, time.minimum_minutes)
         };
 

@@ -5,6 +5,7 @@ use super::limits::Accounting;
 use super::listing::Listing;
 use adapter_contract::contract::AdapterError;
 use async_trait::async_trait;
+use cpi::reason::ReasonCode;
 use std::time::Duration;
 
 /// A response's content, or the error that Slurm returned. The outer error means that there was no usable response.
@@ -12,6 +13,15 @@ pub(super) type Reply<T> = Result<Result<T, AdapterError>, AdapterError>;
 
 /// The outcome of a submission: a job, or Slurm's rejection. The outer error means that the outcome is unknown.
 pub(super) type SubmitOutcome = Reply<Handle>;
+
+/// Makes Slurm's refusal of a job final, unless the rules list it as transient. A site's `job_submit` plugin usually
+/// refuses without an error number.
+pub(super) fn final_unless_transient(refusal: AdapterError) -> AdapterError {
+    match refusal.reason.code {
+        ReasonCode::Internal => AdapterError::fatal(ReasonCode::NotPermitted, refusal.reason.detail),
+        _ => refusal,
+    }
+}
 
 /// A list is complete or an error, because a job that is missing from it counts as gone.
 #[async_trait]
@@ -72,6 +82,29 @@ pub(super) trait Transport: Send + Sync {
 
     /// Submits a job or a job array.
     async fn submit(&self, document: &serde_json::Value) -> SubmitOutcome;
+
+    /// Finds out whether Slurm would accept a job, without starting it.
+    async fn try_job(&self, document: &serde_json::Value) -> Reply<()>;
+
+    /// Whether [`Self::try_job`] leaves no trace in Slurm's queue and accounting.
+    fn has_dry_run(&self) -> bool {
+        false
+    }
+
+    /// Replaces the nodes that a pending job excludes.
+    async fn set_excluded(&self, _job: Handle, _nodes: &[String]) -> Reply<()> {
+        Ok(Err(AdapterError::unsupported("change a job")))
+    }
+
+    /// The memory that each core brings to a job in `partition` that asks for none, if that is known.
+    async fn memory_per_core_mib(&self, _partition: &str) -> Result<Option<u64>, AdapterError> {
+        Ok(None)
+    }
+
+    /// The path of `srun`, if it is known.
+    fn srun(&self) -> Option<String> {
+        None
+    }
 
     /// Cancels a job. Succeeds if the job does not exist or has already ended.
     async fn delete(&self, job: Handle) -> Result<(), AdapterError>;

@@ -2,6 +2,7 @@
 //! pools change. The owner then checks it, and alerts its project.
 
 use crate::Volumes;
+use crate::hosting::Hosted;
 use crate::owned::Owned;
 use consensus_core::negotiation::HostInput;
 use cpi::ids::{MemberId, TaskId};
@@ -22,6 +23,8 @@ const CHANGED: Endpoint<TaskId, ()> = Endpoint::new("volumes.changed");
 const PERIOD: Duration = Duration::from_secs(2);
 /// A volume that cannot be reached for longer than a reboot takes is reported.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(900);
+/// A deletion is reported once it has failed twice.
+const UNDELETED_AFTER: Duration = Duration::from_secs(45);
 
 /// What the region that keeps a volume knows without asking the backend.
 #[derive(PartialEq)]
@@ -68,12 +71,24 @@ impl Volumes {
     }
 }
 
+/// The volumes whose files the backend fails to delete. Workers have alerts of their own.
+fn undeleted(hosted: &BTreeMap<TaskId, Hosted>) -> Vec<Fault> {
+    let is_deleting = |volume: &Hosted| volume.status.state == VolumeState::Deleting && volume.status.host.is_none();
+    let faults = hosted.iter().filter(|(_, volume)| is_deleting(volume)).filter_map(|(id, volume)| {
+        let summary = format!("the files of volume {id} cannot be deleted: {:.300}", volume.status.problem.as_ref()?);
+        let next_step = "Remove the cause on the platform. The node keeps trying; see `causeway volume list --hosted`.";
+        Some(Fault::new(&id.to_string(), summary, next_step, Vec::new()))
+    });
+    faults.collect()
+}
+
 impl LossWatch {
     /// The provider's part.
     async fn announce(&mut self) -> Result<(), ApiError> {
         let parts = &self.volumes.parts;
         let hosted: BTreeMap<_, _> = self.volumes.hosting.all()?.into_iter().collect();
         self.announced.retain(|id, _| hosted.contains_key(id));
+        self.alerts.observe("volume_not_deleted", (UNDELETED_AFTER, Duration::ZERO), PERIOD, undeleted(&hosted));
         if hosted.is_empty() {
             return Ok(());
         }

@@ -40,10 +40,12 @@ use std::time::{Duration, Instant};
 const FACTS_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// What the cluster's configuration says.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct Facts {
     hides_jobs: bool,
     has_accounting: bool,
+    srun: Option<String>,
+    memory_per_core_mib: Option<u64>,
 }
 
 pub(super) struct Commands {
@@ -128,11 +130,11 @@ impl Commands {
     }
 
     async fn facts(&self) -> Result<Facts, AdapterError> {
-        if let Some((_, facts)) = lock(&self.facts).filter(|(at, _)| at.elapsed() < FACTS_AGE_MAX) {
+        if let Some((_, facts)) = lock(&self.facts).clone().filter(|(at, _)| at.elapsed() < FACTS_AGE_MAX) {
             return Ok(facts);
         }
 
-        let text = self.call("id -un && scontrol show config").await??.stdout;
+        let text = self.call(r#"id -un && echo "srun=$(command -v srun)" && scontrol show config"#).await??.stdout;
         let value = |key: &str| {
             let mut pairs = text.lines().filter_map(|line| line.split_once('='));
             pairs.find(|(name, _)| name.trim() == key).map_or("", |(_, value)| value.trim())
@@ -140,11 +142,13 @@ impl Commands {
         let facts = Facts {
             hides_jobs: value("PrivateData").contains("jobs"),
             has_accounting: value("AccountingStorageType").contains("slurmdbd"),
+            srun: Some(value("srun")).filter(|path| path.starts_with('/')).map(str::to_owned),
+            memory_per_core_mib: value("DefMemPerCPU").parse().ok(),
         };
 
         self.converter.answered_by(value("SLURM_VERSION"));
         *lock(&self.user) = text.lines().next().unwrap_or_default().to_owned();
-        *lock(&self.facts) = Some((Instant::now(), facts));
+        *lock(&self.facts) = Some((Instant::now(), facts.clone()));
         Ok(facts)
     }
 
@@ -262,6 +266,32 @@ impl Transport for Commands {
                 Err(refused) => Ok(Err(refused)),
             },
         }
+    }
+
+    async fn try_job(&self, document: &serde_json::Value) -> Reply<()> {
+        match sbatch::trial_script(document) {
+            Ok(script) => Ok(self.call(&script).await?.map(drop)),
+            Err(unsupported) => Ok(Err(unsupported)),
+        }
+    }
+
+    fn has_dry_run(&self) -> bool {
+        true
+    }
+
+    async fn set_excluded(&self, job: Handle, nodes: &[String]) -> Reply<()> {
+        let script = format!("scontrol update JobId={job} ExcNodeList={}", quote(&nodes.join(",")));
+        Ok(self.call(&script).await?.map(drop))
+    }
+
+    async fn memory_per_core_mib(&self, partition: &str) -> Result<Option<u64>, AdapterError> {
+        let of_cluster = self.facts().await?.memory_per_core_mib;
+        let shown = self.call(&format!("scontrol --oneliner show partition {}", quote(partition))).await?;
+        Ok(output::memory_per_core_mib(&shown.map(|shown| shown.stdout).unwrap_or_default(), of_cluster))
+    }
+
+    fn srun(&self) -> Option<String> {
+        lock(&self.facts).as_ref()?.1.srun.clone()
     }
 
     async fn delete(&self, job: Handle) -> Result<(), AdapterError> {

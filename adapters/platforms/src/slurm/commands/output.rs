@@ -16,8 +16,8 @@ const JOB_FIELDS: usize = 16;
 /// Prints the user's default account, the QOS and the user's associations, each after a line with its name.
 pub(super) const ACCOUNTING_SCRIPT: &str = r#"user=$(id -un) &&
 echo user && sacctmgr -nP show user "$user" format=DefaultAccount &&
-echo qos && sacctmgr -nP show qos format=Name,Flags,MaxWall,MaxTRES &&
-echo associations && sacctmgr -nP show associations user="$user" format=Account,Partition,QOS,DefaultQOS,MaxWall,MaxTRES"#;
+echo qos && sacctmgr -nP show qos format=Name,Flags,MaxWall,MaxTRES,GrpTRES,MaxTRESPU,MaxTRESPA,MinTRES &&
+echo associations && sacctmgr -nP show associations user="$user" format=Account,Partition,QOS,DefaultQOS,MaxWall,MaxTRES,GrpTRES"#;
 
 /// The flags of a QOS that affect limits, as `sacctmgr` and slurmrestd name them.
 const QOS_FLAGS: [(&str, &str); 3] = [
@@ -240,10 +240,36 @@ pub(super) fn reservations(text: &str) -> Vec<Reservation> {
     records(text, "ReservationName").iter().map(reservation).collect()
 }
 
-/// The node count in a list such as `cpu=9,node=4`, in slurmrestd's form.
-fn node_limit(tres: &str) -> Value {
-    let count = tres.split(',').find_map(|item| item.strip_prefix("node=")?.parse::<u64>().ok());
-    json!({ "per": { "job": [{ "type": "node", "count": count }] } })
+/// The memory per core of a job that asks for none, from a partition's record and the cluster's default.
+pub(super) fn memory_per_core_mib(text: &str, of_cluster: Option<u64>) -> Option<u64> {
+    let partitions = records(text, "PartitionName");
+    let Some(partition) = partitions.first() else { return of_cluster };
+    if partition.get("JobDefaults").contains("DefMemPerGPU") || partition.get("DefMemPerNode").parse::<u64>().is_ok() {
+        return None;
+    }
+    partition.get("DefMemPerCPU").parse().ok().or(of_cluster)
+}
+
+/// An amount of a trackable resource. Memory has a unit, and is returned in MiB.
+fn tres_count(text: &str) -> Option<u64> {
+    let number = text.trim_end_matches(['M', 'G', 'T', 'P']);
+    let shift = match &text[number.len()..] {
+        "G" => 10,
+        "T" => 20,
+        "P" => 30,
+        _ => 0,
+    };
+    Some((number.parse::<f64>().ok()? * f64::from(1_u32 << shift)) as u64)
+}
+
+/// Column `index` of `columns`, a list such as `cpu=9,gres/gpu=4`, in slurmrestd's form.
+fn tres(columns: &[&str], index: usize) -> Value {
+    let items = columns.get(index).into_iter().flat_map(|list| list.split(','));
+    let entries = items.filter_map(|item| item.split_once('=')).map(|(resource, count)| {
+        let (kind, name) = resource.split_once('/').unwrap_or((resource, ""));
+        json!({ "type": kind, "name": name, "count": tres_count(count) })
+    });
+    entries.collect()
 }
 
 /// Parses the output of [`ACCOUNTING_SCRIPT`].
@@ -253,18 +279,23 @@ pub(super) fn accounting(text: &str) -> Option<Accounting> {
 
     let mut qos = Vec::new();
     for line in qos_lines.lines() {
-        let [name, flags, wall, tres] = line.split('|').collect::<Vec<_>>()[..] else { continue };
+        let columns: Vec<&str> = line.split('|').collect();
+        let [name, flags, wall, ref lists @ ..] = columns[..] else { continue };
         let flags: Vec<&str> = QOS_FLAGS.iter().filter(|(own, _)| flags.contains(own)).map(|(_, flag)| *flag).collect();
-        let max = json!({ "wall_clock": { "per": { "job": minutes(wall) } }, "tres": node_limit(tres) });
-        qos.push(json!({ "name": name, "flags": flags, "limits": { "max": max } }));
+
+        let per = json!({ "job": tres(lists, 0), "user": tres(lists, 2), "account": tres(lists, 3) });
+        let max = json!({ "wall_clock": { "per": { "job": minutes(wall) } }, "tres": { "per": per, "total": tres(lists, 1) } });
+        let min = json!({ "tres": { "per": { "job": tres(lists, 4) } } });
+        qos.push(json!({ "name": name, "flags": flags, "limits": { "max": max, "min": min } }));
     }
 
     let mut associations = Vec::new();
     for line in association_lines.lines() {
-        let [account, partition, allowed, default, wall, tres] = line.split('|').collect::<Vec<_>>()[..] else {
-            continue;
-        };
-        let max = json!({ "jobs": { "per": { "wall_clock": minutes(wall) } }, "tres": node_limit(tres) });
+        let columns: Vec<&str> = line.split('|').collect();
+        let [account, partition, allowed, default, wall, ref lists @ ..] = columns[..] else { continue };
+
+        let amounts = json!({ "per": { "job": tres(lists, 0) }, "total": tres(lists, 1) });
+        let max = json!({ "jobs": { "per": { "wall_clock": minutes(wall) } }, "tres": amounts });
         associations.push(json!({ "account": account, "partition": partition, "qos": list(allowed), "max": max,
             "is_default": default_account.lines().any(|name| name == account), "default": { "qos": default } }));
     }
@@ -275,6 +306,7 @@ pub(super) fn accounting(text: &str) -> Option<Accounting> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::slurm::gres::Gres;
     use crate::slurm::site::JobOptions;
 
     #[test]
@@ -314,6 +346,21 @@ mod tests {
     }
 
     #[test]
+    fn a_job_cannot_exceed_the_limits_of_its_user_or_group() {
+        let text = "user\nlab\nqos\nnormal||||gres/gpu=16,cpu=100|gres/gpu:h800=4,mem=1.50G|node=3|gres/gpu=1\n\
+            associations\nlab||normal|||cpu=64|cpu=10\n";
+        let of = |kind: &str| {
+            let gres = Gres { name: "gpu".to_owned(), kind: kind.to_owned(), count: 8, used: 0 };
+            accounting(text).unwrap().job_limits("gpu", None, &JobOptions::default(), Some(&gres))
+        };
+
+        // The QOS's limit for the group replaces the association's.
+        let limits = of("h800");
+        assert_eq!((limits.nodes, limits.cores, limits.memory_mib), (Some(3), Some(64), Some(1536)));
+        assert_eq!((limits.devices, limits.devices_min, of("a100").devices), (Some(4), Some(1), Some(16)));
+    }
+
+    #[test]
     fn limits_come_from_the_partition_the_qos_and_the_association() {
         let partitions = partitions("PartitionName=gpu QoS=N/A MaxNodes=UNLIMITED MaxTime=1-00:00:00 State=UP\n");
         let text = "user\nshared\nqos\nnormal|||\nlong|PartitionTimeLimit|2-00:00:00|cpu=9,node=4\nassociations\n\
@@ -322,7 +369,7 @@ mod tests {
         let of = |account: Option<&str>, qos: Option<&str>| {
             let mut options = JobOptions { account: account.map(str::to_owned), ..JobOptions::default() };
             options.qos = qos.map(str::to_owned);
-            let limits = accounting.job_limits("gpu", partitions.first(), &options);
+            let limits = accounting.job_limits("gpu", partitions.first(), &options, None);
             (limits.minutes, limits.nodes)
         };
         assert_eq!(of(None, None), (Some(120), None));

@@ -99,6 +99,7 @@ impl Supervisor {
         let port = port.map_err(|why| format!("sshd must allow remote forwarding (AllowTcpForwarding): {why}"))?;
 
         let script = format!("exec {runner} relay {} {port} 2>&1\n", quote(&self.settings.address));
+        let _turn = self.login.turn.write().await;
         let started = tokio::time::timeout(START_TIMEOUT, self.until_ready(&script)).await;
         started.map_err(|_| "it did not start in time".to_owned())?.map_err(|error| error.to_string())
     }
@@ -148,7 +149,9 @@ impl Supervisor {
         let part = format!("{remote}.{:08x}", rand::random::<u32>());
         let mut copy = self.login.session(&["dd", "bs=65536", &format!("of={part}")]);
         copy.stdin(File::open(&local).map_err(unreadable)?);
+        let turn = self.login.turn.write().await;
         let copied = tokio::time::timeout(UPLOAD_TIMEOUT, copy.output()).await;
+        drop(turn);
         let copied = copied.map_err(|_| "the runner's upload timed out".to_owned())?;
         let copied = copied.map_err(|error| format!("ssh: {error}"))?;
 

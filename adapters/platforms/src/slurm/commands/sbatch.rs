@@ -11,12 +11,13 @@ pub(super) const API: u32 = 38;
 pub(super) const EXIT_IN_DOUBT: i32 = 75;
 
 /// Fields whose options have other names. Any other field is the option of its own name.
-const OPTIONS: [(&str, &str); 10] = [
+const OPTIONS: [(&str, &str); 11] = [
     ("name", "job-name"),
     ("constraints", "constraint"),
     ("exclude_nodes", "exclude"),
     ("tasks", "ntasks"),
     ("memory_per_node", "mem"),
+    ("memory_per_cpu", "mem-per-cpu"),
     ("time_limit", "time"),
     ("time_minimum", "time-min"),
     ("current_working_directory", "chdir"),
@@ -58,7 +59,7 @@ fn option(field: &str, value: &Value) -> Result<Option<String>, AdapterError> {
         Value::String(text) if field == "exclusive" && text == "exclusive" => Some(format!("--{name}")),
         Value::String(text) => Some(format!("--{name}={text}")),
         // A site may change the default unit.
-        Value::Number(number) if name == "mem" => Some(format!("--mem={number}M")),
+        Value::Number(number) if name == "mem" || name == "mem-per-cpu" => Some(format!("--{name}={number}M")),
         Value::Number(number) => Some(format!("--{name}={number}")),
         Value::Array(_) | Value::Object(_) => return Err(unsupported(format!("the rules' job.{field} is no option"))),
     })
@@ -72,6 +73,21 @@ fn runs_of<'a>(name: &'a str, job: &'a Value) -> Vec<&'a str> {
     }
 }
 
+/// The job's options, as shell words.
+fn options(job: &Value) -> Result<String, AdapterError> {
+    let mut options = Vec::new();
+    for (field, value) in job.as_object().into_iter().flatten().filter(|(field, _)| *field != "environment") {
+        options.extend(option(field, value)?.as_deref().map(quote));
+    }
+    Ok(options.join(" "))
+}
+
+/// A script that succeeds if Slurm would accept the job.
+pub(super) fn trial_script(document: &Value) -> Result<String, AdapterError> {
+    let batch = quote(document["script"].as_str().unwrap_or_default());
+    Ok(format!("printf %s {batch} | sbatch --test-only {}", options(&document["job"])?))
+}
+
 /// A script that submits the job at most once, and prints its ID.
 pub(super) fn script(document: &Value) -> Result<String, AdapterError> {
     let job = &document["job"];
@@ -79,10 +95,6 @@ pub(super) fn script(document: &Value) -> Result<String, AdapterError> {
         return Err(unsupported("the rules gave it no name or no script"));
     };
 
-    let mut options = Vec::new();
-    for (field, value) in job.as_object().into_iter().flatten().filter(|(field, _)| *field != "environment") {
-        options.extend(option(field, value)?.as_deref().map(quote));
-    }
     let variables = job["environment"].as_object().into_iter().flatten();
     let variables = variables.map(|(name, value)| quote(&format!("{name}={}", value.as_str().unwrap_or_default())));
 
@@ -100,7 +112,7 @@ printf '%s\0' {} | {{
 }} 3<&0",
         variables.collect::<Vec<_>>().join(" "),
         quote(batch),
-        options.join(" "),
+        options(job)?,
     );
     if script.contains('\0') { Err(unsupported("it contains a null character")) } else { Ok(script) }
 }

@@ -10,12 +10,15 @@ use cpi::reason::ReasonCode;
 use std::io;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
 /// Covers a slow login script and a busy controller, which Slurm's commands wait 10 s for by default.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// What ssh prints if the connection has as many sessions as sshd's `MaxSessions` allows.
+const SESSION_REFUSED: &str = "Session open refused by peer";
+const SESSION_RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// 10,000 nodes take about 10 MB.
 const OUTPUT_BYTES_MAX: u64 = 128 << 20;
 
@@ -62,18 +65,46 @@ pub(super) struct Shell {
 impl Shell {
     /// An error leaves it unknown whether the script has run. It may even be running still.
     pub async fn run(&self, script: &str) -> Result<Output, AdapterError> {
-        let mut _permit = None;
-        if let Some(login) = &self.login {
-            login.connect().await?;
-            _permit = Some(login.permit().await?);
-        }
-
         let marker = format!("causeway-{:032x}", rand::random::<u128>());
-        let exchanged = tokio::time::timeout(TIMEOUT, exchange(self.command(), self.framed(script, &marker))).await;
-        let exchanged = exchanged.map_err(|_| down(format!("Slurm's commands took over {} s", TIMEOUT.as_secs())))?;
-        let (stdout, stderr) = exchanged.map_err(|error| down(format!("cannot run Slurm's commands: {error}")))?;
+        let (stdout, stderr) = match &self.login {
+            Some(login) => self.send_in_session(login, script, &marker).await?,
+            None => self.send(script, &marker).await?,
+        };
         unframed(&stdout, &stderr, &marker)
             .ok_or_else(|| down(format!("no complete reply from Slurm's commands: {}", last_line(&stderr))))
+    }
+
+    /// Repeats a script whose session sshd refuses, because it has not run then.
+    async fn send_in_session(
+        &self,
+        login: &Arc<Login>,
+        script: &str,
+        marker: &str,
+    ) -> Result<(String, String), AdapterError> {
+        login.connect().await?;
+        let deadline = Instant::now() + TIMEOUT;
+
+        loop {
+            let permit = login.permit().await?;
+            let turn = login.turn.read().await;
+            let (stdout, stderr) = self.send(script, marker).await?;
+            if stdout.contains(marker) || !stderr.contains(SESSION_REFUSED) {
+                return Ok((stdout, stderr));
+            }
+            if Instant::now() >= deadline {
+                return Err(down("sshd refuses another session on the connection; see its MaxSessions"));
+            }
+
+            drop(turn);
+            login.withhold(permit);
+            tokio::time::sleep(SESSION_RETRY_PAUSE).await;
+        }
+    }
+
+    async fn send(&self, script: &str, marker: &str) -> Result<(String, String), AdapterError> {
+        let exchanged = tokio::time::timeout(TIMEOUT, exchange(self.command(), self.framed(script, marker))).await;
+        let exchanged = exchanged.map_err(|_| down(format!("Slurm's commands took over {} s", TIMEOUT.as_secs())))?;
+        exchanged.map_err(|error| down(format!("cannot run Slurm's commands: {error}")))
     }
 
     fn command(&self) -> Command {

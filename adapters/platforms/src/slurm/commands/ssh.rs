@@ -11,14 +11,17 @@ use adapter_contract::sync::lock;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, RwLock, Semaphore};
 
 /// Concurrent commands. sshd allows ten sessions by default, and the relay and a second plugin process need some.
 const SESSIONS_MAX: usize = 6;
+/// How long the number of concurrent commands stays lowered after sshd has refused a session.
+const LOWERED_FOR: Duration = Duration::from_secs(600);
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for a request to the master.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -47,7 +50,11 @@ pub(super) struct Login {
     user: Option<String>,
     options: Vec<String>,
     control_path: String,
-    sessions: Semaphore,
+    sessions: Arc<Semaphore>,
+    /// How many of `sessions` are withheld, because sshd allows fewer.
+    withheld: AtomicUsize,
+    /// Commands share it. The relay holds it alone while it opens a session, which sshd might otherwise refuse.
+    pub turn: RwLock<()>,
     /// Held while the master is opened.
     opening: tokio::sync::Mutex<()>,
     failure: Mutex<Option<Failure>>,
@@ -60,7 +67,9 @@ impl Login {
             user: user.map(str::to_owned),
             options: settings.ssh_options.clone(),
             control_path: settings.control_path().to_owned(),
-            sessions: Semaphore::new(SESSIONS_MAX),
+            sessions: Arc::new(Semaphore::new(SESSIONS_MAX)),
+            withheld: AtomicUsize::new(0),
+            turn: RwLock::default(),
             opening: tokio::sync::Mutex::default(),
             failure: Mutex::default(),
         }))
@@ -97,8 +106,24 @@ impl Login {
     }
 
     /// Waits until another session is allowed.
-    pub async fn permit(&self) -> Result<SemaphorePermit<'_>, AdapterError> {
-        self.sessions.acquire().await.map_err(down)
+    pub async fn permit(&self) -> Result<OwnedSemaphorePermit, AdapterError> {
+        Arc::clone(&self.sessions).acquire_owned().await.map_err(down)
+    }
+
+    /// Withholds the permit of a session that sshd has refused, unless it is the last. The number of permits thus settles
+    /// at the site's `MaxSessions`, less the sessions of other processes.
+    pub fn withhold(self: &Arc<Self>, permit: OwnedSemaphorePermit) {
+        if self.withheld.fetch_add(1, Ordering::Relaxed) + 1 >= SESSIONS_MAX {
+            self.withheld.fetch_sub(1, Ordering::Relaxed);
+            return;
+        }
+
+        let this = Arc::clone(self);
+        tokio::spawn(async move {
+            tokio::time::sleep(LOWERED_FOR).await;
+            this.withheld.fetch_sub(1, Ordering::Relaxed);
+            drop(permit);
+        });
     }
 
     /// Sends a request to the master, and returns what it prints.
@@ -199,6 +224,17 @@ fn pause_after(failure: &str) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn refused_sessions_lower_the_limit_but_never_to_none() {
+        let settings = CommandSettings { ssh: Some("login".to_owned()), ..CommandSettings::default() };
+        let login = Login::new(&settings, None).unwrap();
+
+        for left in (1..SESSIONS_MAX).rev().chain([1, 1]) {
+            login.withhold(login.permit().await.unwrap());
+            assert_eq!(login.sessions.available_permits(), left);
+        }
+    }
 
     #[test]
     fn a_refused_login_is_retried_rarely_and_says_how_to_log_in() {

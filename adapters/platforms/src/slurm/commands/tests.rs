@@ -86,6 +86,7 @@ async fn a_slow_submission_outlives_its_call_and_the_retry_finds_its_job() {
         }}
         squeue() {{ echo '{HEADER}'; [ ! -e ~/accepted ] || echo '{job}'; }}
         sbatch() {{
+          [ $1 != --test-only ] || return 0
           echo >>~/calls
           until [ -e ~/accepted ] || [ ! -d ~ ]; do sleep 0.01; done
           echo 7 && echo >~/answered

@@ -85,7 +85,7 @@ pub async fn run(command: AddCommand, context: &Context) -> Result<Exit, CliErro
     let (kind, mut options, access) = match command {
         AddCommand::Kubernetes { flags, options } => (PlatformKind::Kubernetes, options, flags.find(&environment)),
         AddCommand::Slurm { flags, options } => {
-            let access = flags.find(&environment, &data_dir, &options.pool);
+            let access = flags.find(&environment, &data_dir);
             (PlatformKind::Slurm, options, access)
         }
         AddCommand::Openstack { flags, options } => (PlatformKind::Openstack, options, flags.find(&environment)),

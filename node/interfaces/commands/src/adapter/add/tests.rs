@@ -111,7 +111,7 @@ fn an_exec_plugin_becomes_the_token_command_unless_it_holds_a_secret() {
 fn a_slurm_token_names_its_user_and_its_expiry_is_checked() {
     let find = |token: &str| {
         let variables = environment(&[("SLURMRESTD_URL", "https://slurm.test:6820"), ("SLURM_JWT", token)]);
-        slurm::Flags::default().find(&variables, Path::new("/"), &[])
+        slurm::Flags::default().find(&variables, Path::new("/"))
     };
     let token = jwt("alice", 1800);
     let access = find(&format!("SLURM_JWT={token}\r")).unwrap();
@@ -136,12 +136,12 @@ fn scontrol_renews_the_token_if_none_is_given() {
         ..Default::default()
     };
     let path = ("PATH", folder.path().to_str().unwrap());
-    let access = flags.find(&environment(&[path, ("SLURM_CONF", "/s.conf")]), folder.path(), &[]).unwrap();
+    let access = flags.find(&environment(&[path, ("SLURM_CONF", "/s.conf")]), folder.path()).unwrap();
     assert_eq!(
         access.config["token_command"],
         json!(["/usr/bin/env", "SLURM_CONF=/s.conf", scontrol, "token", "username=cw-jobs"])
     );
-    assert!(error(flags.find(&environment(&[path]), folder.path(), &[])).ends_with("no conf"));
+    assert!(error(flags.find(&environment(&[path]), folder.path())).ends_with("no conf"));
 }
 
 #[test]

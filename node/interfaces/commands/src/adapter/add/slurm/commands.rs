@@ -106,12 +106,7 @@ fn failed(what: &str, why: &str, hint: &str) -> CliError {
 }
 
 impl Flags {
-    pub(super) fn find_commands(
-        &self,
-        environment: &Environment,
-        data_dir: &Path,
-        pools: &[String],
-    ) -> Result<Access, CliError> {
+    pub(super) fn find_commands(&self, environment: &Environment, data_dir: &Path) -> Result<Access, CliError> {
         ensure_node_user(data_dir)?;
         let mut commands = Map::new();
         let mut login = self.log_in(environment, data_dir, &mut commands)?;
@@ -124,8 +119,10 @@ impl Flags {
 
         let place = self.ssh.as_deref().unwrap_or("this machine");
         let shell = Shell { login: login.as_ref(), user: None, sudo };
-        let installation = self.installation(shell, environment, place)?;
-        let setup = self.setup.clone().unwrap_or_else(|| installation.setup());
+        let setup = match &self.setup {
+            Some(setup) => setup.clone(),
+            None => find_installation(shell, environment, place)?.setup(),
+        };
         let cluster = Cluster::survey(shell, &setup).map_err(|why| {
             let hint = "check that `sinfo` works there; pass what it needs first, such as SLURM_CONF, with --setup";
             failed(&format!("Slurm's commands fail on {place}"), &why, hint)
@@ -134,14 +131,13 @@ impl Flags {
 
         let mut access = Access::of_commands(place, login.as_ref().and_then(url_of))?;
         access.description = format!("as user {}, with Slurm's commands", cluster.user());
-        self.check_admission(&cluster, pools, &mut access)?;
+        self.check_account(&cluster)?;
         for user in guests {
             let shell = Shell { user: Some(user), ..shell };
-            self.check_guest(shell, &setup, pools, &mut access)?;
+            self.check_guest(shell, &setup)?;
         }
 
         access.defaults.extend(cluster.run_dir().map(|folder| ("run_dir".to_owned(), json!(folder))));
-        access.defaults.extend(installation.folder.map(|folder| ("srun".to_owned(), json!(format!("{folder}/srun")))));
         if !setup.is_empty() {
             commands.insert("setup".to_owned(), json!(setup));
         }
@@ -188,48 +184,18 @@ impl Flags {
         Ok(Some(login))
     }
 
-    fn installation(&self, shell: Shell<'_>, environment: &Environment, place: &str) -> Result<Installation, CliError> {
-        if self.setup.is_some() {
-            return Ok(Installation::default());
-        }
-
-        let found = if shell.login.is_some() {
-            let hint = "the account needs an ordinary shell, not a forced command";
-            Installation::find(shell).map_err(|why| failed(&format!("cannot run /bin/sh on {place}"), &why, hint))?
-        } else {
-            environment.program("sbatch").map(|sbatch| Installation::new(&sbatch, |name| environment.get(name)))
-        };
-        found.ok_or_else(|| {
-            let hint = "name a login node with --ssh, or pass shell code that puts it in PATH with --setup";
-            usage(format!("found no sbatch on {place}"), hint)
-        })
-    }
-
-    /// Chooses the account if Slurm needs one, and warns of the partitions that refuse a job.
-    fn check_admission(&self, cluster: &Cluster<'_>, pools: &[String], access: &mut Access) -> Result<(), CliError> {
+    fn check_account(&self, cluster: &Cluster) -> Result<(), CliError> {
         let accounts = cluster.accounts();
         let is_unknown = |wanted: &&str| !accounts.iter().any(|account| account.eq_ignore_ascii_case(wanted));
         if let Some(account) = self.account.as_deref().filter(is_unknown).filter(|_| !accounts.is_empty()) {
             let message = format!("user {} has no account {account}", cluster.user());
             return Err(usage(message, &format!("pass one of {} with --account", accounts.join(", "))));
         }
-
-        let found = self.try_jobs(cluster, pools, access)?;
-        if let Some(account) = found {
-            access.description.push_str(&format!(" and account {account}"));
-            access.defaults.insert("account".to_owned(), json!(account));
-        }
         Ok(())
     }
 
-    /// The same for an origin's user, who must also be reachable in the way that the plugin will take.
-    fn check_guest(
-        &self,
-        shell: Shell<'_>,
-        setup: &str,
-        pools: &[String],
-        access: &mut Access,
-    ) -> Result<(), CliError> {
+    /// An origin's user must be reachable in the way that the plugin will take.
+    fn check_guest(&self, shell: Shell<'_>, setup: &str) -> Result<(), CliError> {
         let user = shell.user.unwrap_or_default();
         let cluster = Cluster::survey(shell, setup).map_err(|why| {
             let hint = match shell.sudo {
@@ -238,33 +204,21 @@ impl Flags {
             };
             failed(&format!("Slurm's commands fail as user {user}"), &why, &hint)
         })?;
-        self.check_root(cluster.is_root())?;
-
-        if let Some(account) = self.try_jobs(&cluster, pools, access)? {
-            let warning = format!("user {user} must name an account: add --set origins.REGION.account={account}");
-            access.warnings.push(warning);
-        }
-        Ok(())
+        self.check_root(cluster.is_root())
     }
+}
 
-    /// Returns the account that the user must name, if any.
-    fn try_jobs(
-        &self,
-        cluster: &Cluster<'_>,
-        pools: &[String],
-        access: &mut Access,
-    ) -> Result<Option<String>, CliError> {
-        let account = self.account.as_deref().or_else(|| access.defaults.get("account")?.as_str());
-        let admission = cluster.admission(pools, account, self.qos.as_deref());
-        let admission = admission.map_err(|why| failed("cannot try a job", &why, "repeat this command"))?;
-
-        let user = cluster.user();
-        for refusal in admission.refusals {
-            let hint = "select partitions with --pool, or pass --account or --qos";
-            access.warnings.push(format!("Slurm refuses a small job of {user} in partition {refusal}; {hint}"));
-        }
-        Ok(admission.account)
-    }
+fn find_installation(shell: Shell<'_>, environment: &Environment, place: &str) -> Result<Installation, CliError> {
+    let found = if shell.login.is_some() {
+        let hint = "the account needs an ordinary shell, not a forced command";
+        Installation::find(shell).map_err(|why| failed(&format!("cannot run /bin/sh on {place}"), &why, hint))?
+    } else {
+        environment.program("sbatch").map(|sbatch| Installation::new(&sbatch, |name| environment.get(name)))
+    };
+    found.ok_or_else(|| {
+        let hint = "name a login node with --ssh, or pass shell code that puts it in PATH with --setup";
+        usage(format!("found no sbatch on {place}"), hint)
+    })
 }
 
 fn url_of(login: &Login) -> Option<Url> {

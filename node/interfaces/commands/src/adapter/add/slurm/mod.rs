@@ -93,16 +93,11 @@ fn bare_token(text: &str) -> &str {
 }
 
 impl Flags {
-    /// `data_dir` is the node's, and `pools` are those of `--pool`.
-    pub(super) fn find(
-        &self,
-        environment: &Environment,
-        data_dir: &Path,
-        pools: &[String],
-    ) -> Result<Access, CliError> {
+    /// `data_dir` is the node's.
+    pub(super) fn find(&self, environment: &Environment, data_dir: &Path) -> Result<Access, CliError> {
         self.check_root(self.origin_user.iter().any(|(_, user)| user == "root"))?;
         let mut access = match self.ssh.is_some() || self.local {
-            true => self.find_commands(environment, data_dir, pools)?,
+            true => self.find_commands(environment, data_dir)?,
             false => self.find_rest(environment)?,
         };
 

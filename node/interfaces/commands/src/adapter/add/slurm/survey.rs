@@ -7,9 +7,6 @@ use std::path::Path;
 pub(super) const VARIABLES: [&str; 2] = ["SLURM_CONF", "SLURM_CONF_SERVER"];
 /// The folders in which the plugin and its jobs find programs anyway.
 const USUAL_FOLDERS: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
-/// Each partition and account that is tried costs a request to Slurm's controller.
-const PARTITIONS_TRIED_MAX: usize = 16;
-const ACCOUNTS_TRIED_MAX: usize = 4;
 
 /// Many sites add Slurm to `PATH` only in a login shell, which is too slow for every poll.
 const INSTALLATION_SCRIPT: &str = r#"say sbatch "$(command -v sbatch)"
@@ -22,8 +19,7 @@ bash -lc 'printf "\ncauseway:%s=%s\n" sbatch "$(type -P sbatch)" SLURM_CONF "$SL
 const CLUSTER_SCRIPT: &str = r#"set -f
 say user "$(id -un)"
 say uid "$(id -u)"
-partitions=$(sinfo --noheader --format=%R) || exit
-for partition in $partitions; do say partition "$partition"; done
+sinfo --noheader --format=%R >/dev/null || exit
 for account in $(sacctmgr -nP show associations user="$(id -un)" format=account | sort -u); do
   say account "$account"
 done
@@ -36,10 +32,10 @@ node=$(getent ahostsv4 "$node" | sed -n '1s/ .*//p')
 [ -z "$node" ] || say address "$(ip route get "$node" | sed -n 's/.* src \([0-9.]*\).*/\1/p')""#;
 
 /// Where Slurm's commands are, and the variables that they need.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Installation {
     /// `None` if it is one of the usual folders.
-    pub folder: Option<String>,
+    folder: Option<String>,
     variables: Vec<(&'static str, String)>,
 }
 
@@ -66,24 +62,13 @@ impl Installation {
 
 /// The cluster as one user sees it.
 #[derive(Debug)]
-pub(super) struct Cluster<'a> {
-    shell: Shell<'a>,
-    setup: &'a str,
+pub(super) struct Cluster {
     report: Report,
 }
 
-/// The result of trying a job in each partition.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Admission {
-    /// The account to name, if Slurm accepts no job without one.
-    pub account: Option<String>,
-    /// `PARTITION: WHY` for each partition that refuses a job.
-    pub refusals: Vec<String>,
-}
-
-impl<'a> Cluster<'a> {
-    pub fn survey(shell: Shell<'a>, setup: &'a str) -> Result<Self, String> {
-        Ok(Self { shell, setup, report: shell.run(&format!("{setup}\n{CLUSTER_SCRIPT}"))? })
+impl Cluster {
+    pub fn survey(shell: Shell<'_>, setup: &str) -> Result<Self, String> {
+        Ok(Self { report: shell.run(&format!("{setup}\n{CLUSTER_SCRIPT}"))? })
     }
 
     pub fn user(&self) -> &str {
@@ -107,42 +92,5 @@ impl<'a> Cluster<'a> {
     /// The login node as compute nodes reach it.
     pub fn address(&self) -> Option<&str> {
         self.report.last("address")
-    }
-
-    /// Tries a job in the partitions among `pools`, or in all. `sbatch --test-only` submits nothing.
-    pub fn admission(&self, pools: &[String], account: Option<&str>, qos: Option<&str>) -> Result<Admission, String> {
-        let mut partitions = self.report.all("partition");
-        let is_selected = |partition: &&str| pools.iter().any(|pool| pool == partition);
-        if partitions.iter().any(is_selected) {
-            partitions.retain(is_selected);
-        }
-        partitions.truncate(PARTITIONS_TRIED_MAX);
-
-        let refusals = self.refusals(&partitions, account, qos)?;
-        if account.is_none() && refusals.len() == partitions.len() {
-            for account in self.accounts().into_iter().take(ACCOUNTS_TRIED_MAX) {
-                let refusals = self.refusals(&partitions, Some(account), qos)?;
-                if refusals.len() < partitions.len() {
-                    return Ok(Admission { account: Some(account.to_owned()), refusals });
-                }
-            }
-        }
-        Ok(Admission { account: None, refusals })
-    }
-
-    fn refusals(&self, partitions: &[&str], account: Option<&str>, qos: Option<&str>) -> Result<Vec<String>, String> {
-        let option = |name: &str, value: Option<&str>| value.map(|value| quote(&format!("--{name}={value}")));
-        let options = [option("account", account), option("qos", qos)].map(Option::unwrap_or_default).join(" ");
-        let partitions = partitions.iter().copied().map(quote).collect::<Vec<_>>().join(" ");
-
-        let script = format!(
-            r#"{}
-for partition in {partitions}; do
-  why=$(sbatch --test-only --partition="$partition" --time=1 --output=/dev/null {options} --wrap=true 2>&1) ||
-    say refused "$partition: $(printf %s "$why" | tr '\n' ' ')"
-done"#,
-            self.setup
-        );
-        Ok(self.shell.run(&script)?.all("refused").into_iter().map(str::to_owned).collect())
     }
 }

@@ -8,12 +8,11 @@ use serde_json::json;
 use std::path::Path;
 use std::process::Command;
 
-/// A cluster that accepts a job only with the account `guests`, and none in the partition `staff`.
 const PROGRAMS: [(&str, &str); 4] = [
     ("sinfo", r#"[ "$SLURM_CONF" ] || { echo no configuration >&2; exit 1; }; echo gpu; echo staff"#),
     ("sacctmgr", "echo guests; echo closed; echo guests"),
     ("scontrol", "echo 'TmpFS                   = /scratch'"),
-    ("sbatch", r#"case "$*" in *=staff*) echo not for you; exit 1 ;; *--account=guests*) ;; *) exit 1 ;; esac"#),
+    ("sbatch", "exit 1"),
 ];
 
 fn install(folder: &Path) {
@@ -25,36 +24,28 @@ fn install(folder: &Path) {
     }
 }
 
-fn find(flags: Flags, folder: &Path, conf: &str, pools: &[String]) -> Result<Access, CliError> {
+fn find(flags: Flags, folder: &Path, conf: &str) -> Result<Access, CliError> {
     let variables = [("PATH", folder.to_str().unwrap()), ("SLURM_CONF", conf)];
     let environment = Environment(variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
-    Flags { local: true, allow_root: true, ..flags }.find(&environment, folder, pools)
+    Flags { local: true, allow_root: true, ..flags }.find(&environment, folder)
 }
 
 #[test]
-fn the_survey_finds_the_commands_the_account_and_the_folder() {
+fn the_survey_finds_the_commands_and_the_folder() {
     let folder = tempfile::tempdir().unwrap();
     install(folder.path());
     let path = folder.path().display();
 
-    let access = find(Flags::default(), folder.path(), "/it's.conf", &[]).unwrap();
+    let access = find(Flags::default(), folder.path(), "/it's.conf").unwrap();
     let setup = format!(r#"export PATH='{path}':"$PATH"; export SLURM_CONF='/it'\''s.conf'"#);
     assert_eq!(json!(access.config), json!({ "commands": { "setup": setup }, "allow_root": true }));
-    assert_eq!(
-        json!(access.defaults),
-        json!({ "runner": "download", "account": "guests", "run_dir": "/scratch", "srun": format!("{path}/srun") })
-    );
-    assert_eq!(access.warnings.len(), 1);
-    assert!(access.warnings[0].contains("in partition staff: not for you"), "{:?}", access.warnings);
-
-    let selected = find(Flags::default(), folder.path(), "/s.conf", &["gpu".to_owned()]).unwrap();
-    assert_eq!(selected.warnings, Vec::<String>::new());
+    assert_eq!(json!(access.defaults), json!({ "runner": "download", "run_dir": "/scratch" }));
 }
 
 #[test]
 fn a_failed_survey_names_its_cause() {
     let folder = tempfile::tempdir().unwrap();
-    let error = |flags, conf| find(flags, folder.path(), conf, &[]).err().unwrap().to_string();
+    let error = |flags, conf| find(flags, folder.path(), conf).err().unwrap().to_string();
     assert_eq!(error(Flags::default(), "/s.conf"), "found no sbatch on this machine");
 
     install(folder.path());
@@ -73,7 +64,7 @@ fn origins_get_their_users_with_slurmrestd_too() {
             origin_user: users.iter().map(|text| origin_user(text).unwrap()).collect(),
             ..Flags::default()
         };
-        flags.find(&Environment([].into()), Path::new("/"), &[]).map_err(|error| error.to_string())
+        flags.find(&Environment([].into()), Path::new("/")).map_err(|error| error.to_string())
     };
 
     let access = find(&["north=guest-1", "south=guest-2"]).unwrap();

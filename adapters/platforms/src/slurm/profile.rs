@@ -1,0 +1,278 @@
+//! The form in which a site accepts jobs: how they ask for memory, which account they name, and how small they may be.
+//!
+//! A site's rules are code in its controller, so they can only be measured. Trial jobs come from the same builder as real
+//! ones, and never start. They are small, so that a refusal for a task's size is not mistaken for one of its form.
+
+use super::accounts::Accounts;
+use super::classes::Cluster;
+use super::config::SlurmConfig;
+use super::convert::Converter;
+use super::nodes::Nodes;
+use super::site::JobOptions;
+use super::submission::JobSpec;
+use super::transport::{Reply, final_unless_transient};
+use adapter_contract::contract::AdapterError;
+use adapter_contract::sync::lock;
+use cpi::reason::ReasonCode;
+use cpi::resource::Quantity;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// The name of a trial job. It is not a valid tag, so the job is never mistaken for a run.
+const TRIAL_NAME: &str = "causeway-trial";
+const TRIAL_MS: u64 = 600_000;
+/// The least that a job asks for.
+const TINY: Quantity = Quantity { cpu_milli: 1000, memory_bytes: 256 << 20, storage_bytes: 0, chip_milli: 0 };
+/// Each trial is a request to Slurm's controller.
+const ACCOUNTS_TRIED_MAX: usize = 4;
+/// The pause after a measurement in which the site refused every trial.
+const REFUSED_PAUSE: Duration = Duration::from_secs(60);
+const CLUSTER_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// How a job asks for memory.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum MemoryForm {
+    #[default]
+    PerNode,
+    PerCore,
+    /// It does not, because the site assigns memory itself.
+    Assigned {
+        /// What each core brings, if that is known.
+        per_core_mib: Option<u64>,
+    },
+}
+
+/// What one node of a job has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct JobSize {
+    pub class: String,
+    pub need: Quantity,
+}
+
+/// The default suits a site without rules of its own.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Profile {
+    pub memory: MemoryForm,
+    /// The account to name, if none is configured and Slurm accepts no job without one.
+    pub account: Option<String>,
+    /// The smallest job that Slurm accepts, if it refuses a smaller one.
+    pub smallest: Option<JobSize>,
+}
+
+impl Profile {
+    /// The size of a job that only does some housekeeping.
+    pub fn smallest(&self, cluster: &Cluster, pool: &str) -> JobSize {
+        self.smallest.clone().unwrap_or_else(|| sizes(cluster, pool).swap_remove(0))
+    }
+
+    /// What a job asks for in order to have `need`. If memory comes with cores, it takes as many as its memory needs.
+    pub fn request_for(&self, need: &Quantity, cluster: &Cluster, pool: &str, class: &str) -> Quantity {
+        let MemoryForm::Assigned { per_core_mib: Some(mib @ 1..) } = self.memory else { return *need };
+
+        let servers = cluster.servers.values().filter(|server| server.pool == pool && server.class == class);
+        let cpu_milli_max = servers.map(|server| server.total.cpu_milli).max().unwrap_or(0);
+        let cpu_milli = need.memory_bytes.div_ceil(mib.saturating_mul(1 << 20)).saturating_mul(1000);
+        Quantity { cpu_milli: need.cpu_milli.max(cpu_milli.min(cpu_milli_max)), ..*need }
+    }
+}
+
+/// The sizes to try, smallest first: a tiny job, one chip with its share of a server, and a whole server.
+fn sizes(cluster: &Cluster, pool: &str) -> Vec<JobSize> {
+    let classes = || cluster.pools.iter().filter(|spec| spec.name == pool).flat_map(|spec| &spec.classes);
+    let plain = classes().min_by_key(|class| class.per_server.chip_milli);
+    let with_chips = classes().filter(|class| class.per_server.chip_milli >= 1000);
+    let with_chips = with_chips.min_by_key(|class| class.per_server.chip_milli);
+
+    let mut sizes = vec![JobSize { class: plain.map(|class| class.name.clone()).unwrap_or_default(), need: TINY }];
+    let Some(class) = with_chips.or(plain) else { return sizes };
+
+    // Slurm keeps some of a node's memory for itself.
+    let whole = Quantity { memory_bytes: class.per_server.memory_bytes / 2, storage_bytes: 0, ..class.per_server };
+    let chips = whole.chip_milli / 1000;
+    if chips > 1 {
+        let cpu_milli = (whole.cpu_milli / 1000 / chips).max(1) * 1000;
+        let need = Quantity { cpu_milli, memory_bytes: whole.memory_bytes / chips, chip_milli: 1000, ..whole };
+        sizes.push(JobSize { class: class.name.clone(), need });
+    }
+    sizes.push(JobSize { class: class.name.clone(), need: whole });
+    sizes
+}
+
+#[derive(Clone)]
+struct Measurement {
+    /// The last one under which a trial was accepted.
+    profile: Profile,
+    began: Instant,
+    /// Slurm's response to the first trial, if it refused all.
+    refusal: Option<String>,
+}
+
+/// The profile of each pool, for each set of options with which its jobs are submitted.
+pub(super) struct Profiles {
+    config: SlurmConfig,
+    accounts: Arc<Accounts>,
+    converter: Arc<Converter>,
+    nodes: Arc<Nodes>,
+    measured: Mutex<BTreeMap<(String, JobOptions), Measurement>>,
+    /// Held during a measurement. Other callers then use its result.
+    measuring: tokio::sync::Mutex<()>,
+}
+
+impl Profiles {
+    pub fn new(config: SlurmConfig, accounts: Arc<Accounts>, converter: Arc<Converter>, nodes: Arc<Nodes>) -> Self {
+        Self { config, accounts, converter, nodes, measured: Mutex::default(), measuring: Default::default() }
+    }
+
+    fn last(&self, pool: &str, options: &JobOptions) -> Option<Measurement> {
+        lock(&self.measured).get(&(pool.to_owned(), options.clone())).cloned()
+    }
+
+    /// The current profile, without a request to Slurm.
+    pub fn of(&self, pool: &str, options: &JobOptions) -> Profile {
+        self.last(pool, options).map(|last| last.profile).unwrap_or_default()
+    }
+
+    /// Notes that Slurm has accepted a job, so an earlier refusal of all trials no longer applies.
+    pub fn note_acceptance(&self, pool: &str, options: JobOptions) {
+        if let Some(last) = lock(&self.measured).get_mut(&(pool.to_owned(), options)) {
+            last.refusal = None;
+        }
+    }
+
+    /// Returns the profile as of `since` or later. If the measurement fails, that is the last one.
+    pub async fn measure(self: &Arc<Self>, pool: &str, options: &JobOptions, since: Instant) -> Profile {
+        self.accounts.keep_credentials();
+        let this = Arc::clone(self);
+        let key = (pool.to_owned(), options.clone());
+
+        // It may take longer than the caller waits.
+        let _ = tokio::spawn(async move { this.measure_if_due(key.0, key.1, since).await }).await;
+        self.of(pool, options)
+    }
+
+    async fn measure_if_due(&self, pool: String, options: JobOptions, since: Instant) {
+        let _measuring = self.measuring.lock().await;
+        let last = self.last(&pool, &options);
+        let is_current = |last: &Measurement| {
+            last.began >= since || (last.refusal.is_some() && last.began.elapsed() < REFUSED_PAUSE)
+        };
+        if last.as_ref().is_some_and(is_current) {
+            return;
+        }
+
+        let began = Instant::now();
+        let measurement = match self.search(&pool, &options, last.is_none()).await {
+            Ok(Ok(profile)) => Measurement { profile, began, refusal: None },
+            Ok(Err(refusal)) => {
+                let profile = last.map(|last| last.profile).unwrap_or_default();
+                Measurement { profile, began, refusal: Some(refusal.reason.detail) }
+            }
+            Err(error) => return eprintln!("failed to try a job in pool {pool}: {error}"),
+        };
+        lock(&self.measured).insert((pool, options), measurement);
+    }
+
+    /// The first profile under which Slurm accepts a trial, or its refusal of the first trial.
+    async fn search(&self, pool: &str, options: &JobOptions, is_first: bool) -> Reply<Profile> {
+        let cluster = self.nodes.newest(CLUSTER_AGE_MAX).await?;
+        let refusal = match self.search_forms(&cluster, pool, options, None).await? {
+            Ok(profile) => return Ok(Ok(profile)),
+            Err(refusal) => refusal,
+        };
+
+        // Some sites close the default account with a quota of no jobs.
+        let may_be_closed = is_first && refusal.reason.code == ReasonCode::QuotaExceeded;
+        if options.account.is_none() && (!refusal.retryable || may_be_closed) {
+            let accounting = self.accounts.of(options.user.as_deref()).accounting().await.unwrap_or_default();
+            for account in accounting.accounts().into_iter().take(ACCOUNTS_TRIED_MAX) {
+                if let Ok(profile) = self.search_forms(&cluster, pool, options, Some(account)).await? {
+                    return Ok(Ok(profile));
+                }
+            }
+        }
+
+        // A transient refusal says nothing about the site's rules.
+        if refusal.retryable { Err(refusal) } else { Ok(Err(refusal)) }
+    }
+
+    /// Tries each size before it gives up a way to ask for memory.
+    async fn search_forms(
+        &self,
+        cluster: &Cluster,
+        pool: &str,
+        options: &JobOptions,
+        account: Option<&str>,
+    ) -> Reply<Profile> {
+        let mut first_refusal = None;
+        for mut memory in [MemoryForm::PerNode, MemoryForm::PerCore, MemoryForm::Assigned { per_core_mib: None }] {
+            if let MemoryForm::Assigned { per_core_mib } = &mut memory {
+                *per_core_mib = self.accounts.main.memory_per_core_mib(self.config.partition(pool)).await?;
+            }
+
+            for (index, size) in sizes(cluster, pool).into_iter().enumerate() {
+                let smallest = (index > 0).then_some(size);
+                let profile = Profile { memory, account: account.map(str::to_owned), smallest };
+
+                match self.try_job(cluster, pool, options, &profile).await? {
+                    Ok(()) => return Ok(Ok(profile)),
+                    Err(refusal) if refusal.retryable => return Ok(Err(first_refusal.unwrap_or(refusal))),
+                    Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
+                }
+            }
+        }
+        Ok(Err(first_refusal.unwrap_or_else(|| AdapterError::unsupported("try a job"))))
+    }
+
+    async fn try_job(&self, cluster: &Cluster, pool: &str, options: &JobOptions, profile: &Profile) -> Reply<()> {
+        let size = profile.smallest(cluster, pool);
+        let limits = self.nodes.job_limits(cluster, pool, Some(&size.class), &options.with_account_of(profile));
+        let job = JobSpec {
+            tag: TRIAL_NAME,
+            program: vec!["/bin/true".to_owned()],
+            ..JobSpec::housekeeping(pool, &size, TRIAL_MS, options, profile, limits)
+        };
+
+        let source = job.source(&self.config, cluster, self.accounts.main.version().await?);
+        match source.and_then(|source| self.converter.submission(pool, &source)) {
+            Ok(document) => {
+                let reply = self.accounts.of(options.user.as_deref()).try_job(&document).await?;
+                Ok(reply.map_err(final_unless_transient))
+            }
+            Err(unfit) => Ok(Err(unfit)),
+        }
+    }
+
+    /// Health notes on each pool that needs more than the default profile.
+    pub fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        for ((pool, options), Measurement { profile, refusal, .. }) in lock(&self.measured).iter() {
+            let of_user = options.user.as_ref().map(|user| format!(" of {user}")).unwrap_or_default();
+            let jobs = format!("jobs{of_user} in pool {pool}");
+
+            if let Some(refusal) = refusal {
+                notes.push(format!(
+                    "warning: even small {jobs} are refused: {refusal}; set account or qos, or leave out the pool"
+                ));
+            }
+            if let Some(account) = &profile.account {
+                notes.push(format!("{jobs} name the account {account}, because Slurm refuses them without one"));
+            }
+            match profile.memory {
+                MemoryForm::PerNode => {}
+                MemoryForm::PerCore => {
+                    notes.push(format!("{jobs} ask for memory per core, because Slurm refuses --mem"))
+                }
+                MemoryForm::Assigned { .. } => {
+                    notes.push(format!("{jobs} get the memory that the site assigns, because Slurm refuses --mem"))
+                }
+            }
+            if let Some(JobSize { need, .. }) = &profile.smallest {
+                let size = format!("{} CPU and {} GRES", need.cpu_milli / 1000, need.chip_milli / 1000);
+                notes.push(format!("Slurm refuses the smallest {jobs}, so a deletion asks for {size}"));
+            }
+        }
+        notes.dedup();
+        notes
+    }
+}
