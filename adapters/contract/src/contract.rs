@@ -551,7 +551,8 @@ pub trait Adapter: Send + Sync + 'static {
         Err(AdapterError::unsupported("reserve capacity"))
     }
 
-    /// Starts creating a machine, or returns the existing one with this tag.
+    /// Starts creating a machine, or returns the existing one with this tag. It gets at least the requested size, its disk
+    /// included. If the platform has a firewall, it admits only the node, and a worker also the other workers.
     async fn provision(&self, request: ProvisionRequest) -> Result<Resource, AdapterError> {
         let _ = request;
         Err(AdapterError::unsupported("make machines"))
@@ -563,7 +564,7 @@ pub trait Adapter: Send + Sync + 'static {
         Err(AdapterError::unsupported("change machines"))
     }
 
-    /// Switches a machine on or off.
+    /// Switches a machine on or off. A guest may need minutes to shut down, so the node repeats a stop until it has taken effect.
     async fn power(&self, tag: ResourceTag, action: PowerAction) -> Result<Resource, AdapterError> {
         let _ = (tag, action);
         Err(AdapterError::unsupported("switch machines"))

@@ -149,6 +149,10 @@ pub struct ProvisionRequest {
     pub user_data: String,
     /// Volumes to create for the machine.
     pub volumes: Vec<VolumeNeed>,
+    /// Whether it will be one of the region's own workers, between which the ranks of a task connect. Any other machine
+    /// is a tenant's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_worker: bool,
 }
 
 /// A volume requested for a machine.
@@ -171,7 +175,7 @@ pub struct Resource {
     pub state: ResourceState,
     /// The machine's name on the platform; empty until one is assigned.
     pub handle: String,
-    /// Actual size.
+    /// Its size as the platform reports it, which is never a record of what was requested.
     pub has: Quantity,
     /// Network addresses.
     pub addresses: Vec<String>,
@@ -199,9 +203,9 @@ pub enum ResourceState {
 pub enum PowerAction {
     /// Switch on.
     Start,
-    /// Switch off.
+    /// Ask the guest to shut down, and cut the power only if it has not after a timeout.
     Stop,
-    /// Off and on.
+    /// Ask the guest to reboot, and reset the machine only if it does not respond.
     Restart,
 }
 

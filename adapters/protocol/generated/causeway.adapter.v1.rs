@@ -557,6 +557,9 @@ pub struct ProvisionRequest {
     pub user_data: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "7")]
     pub volumes: ::prost::alloc::vec::Vec<VolumeNeed>,
+    /// A worker must admit the node's other workers. Any other machine should admit only the node.
+    #[prost(bool, tag = "8")]
+    pub is_worker: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeNeed {

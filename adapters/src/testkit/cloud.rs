@@ -1,6 +1,7 @@
 //! A simulated OpenStack: the parts of the Keystone, Placement, Nova, Glance and Neutron HTTP APIs that the plugin
 //! uses, with fault injection.
 
+mod neutron;
 mod nova;
 mod placement;
 
@@ -72,6 +73,8 @@ pub struct State {
     pub images: Option<Vec<Value>>,
     /// The networks of all projects, in Neutron's format.
     pub networks: Vec<Value>,
+    /// Security groups, in Neutron's format.
+    pub security_groups: Vec<Value>,
     /// Nova's highest microversion, if it is not the latest.
     pub nova_version: Option<&'static str>,
     /// Nova's `[api] max_limit`, if it is not 1,000.
@@ -87,6 +90,7 @@ pub struct State {
     /// Number of logins that were rejected.
     pub refused_logins: u32,
     next: u32,
+    rules_created: u32,
 }
 
 /// A handle to the simulated cloud. Clones share its state.
@@ -256,6 +260,7 @@ impl State {
             ["network", "v2.0", "networks"] => {
                 (200, json!({ "networks": filtered(&self.networks, &["name", "id", "tenant_id", "shared"], query) }))
             }
+            ["network", "v2.0", rest @ ..] => self.security_group(method, rest, query, body),
             ["volume", "scheduler-stats", "get_pools"] => (200, json!({ "pools": [] })),
             _ => not_found(&format!("{method} {path} is not simulated")),
         }

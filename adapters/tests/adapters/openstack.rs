@@ -170,6 +170,7 @@ fn machine(request: &RunRequest) -> ProvisionRequest {
         image: None,
         user_data: String::new(),
         volumes: Vec::new(),
+        is_worker: false,
     }
 }
 
@@ -229,6 +230,33 @@ async fn refusals_of_the_platform_become_reasons() {
     let mut imageless = machine(&run());
     imageless.image = Some("gone".to_owned());
     is(&setting.adapter.provision(imageless).await.unwrap_err(), ReasonCode::StartFailed, false);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_run_admits_nobody_a_machine_only_the_node_and_a_worker_also_its_peers() {
+    let setting = setting_with(json!({ "node_addresses": ["192.0.2.7"] }), false).await;
+    let admitted_by_last_server = || {
+        let state = setting.cloud.lock();
+        let named = state.asked.last().unwrap()["security_groups"].as_array().unwrap().clone();
+        let [named] = <[Value; 1]>::try_from(named).unwrap();
+        let group = state.security_groups.iter().find(|group| group["id"] == named["name"]).unwrap();
+
+        let source = |rule: &Value| match rule["remote_group_id"] == group["id"] {
+            true => "peers".to_owned(),
+            false => rule["remote_ip_prefix"].as_str().unwrap().to_owned(),
+        };
+        let mut sources: Vec<String> = group["security_group_rules"].as_array().unwrap().iter().map(source).collect();
+        sources.dedup();
+        sources.join(" ")
+    };
+
+    setting.adapter.submit(run()).await.unwrap();
+    assert_eq!(admitted_by_last_server(), "");
+    for (is_worker, expected) in [(false, "192.0.2.7/32"), (true, "192.0.2.7/32 peers"), (false, "192.0.2.7/32")] {
+        setting.adapter.provision(ProvisionRequest { is_worker, ..machine(&run()) }).await.unwrap();
+        assert_eq!(admitted_by_last_server(), expected);
+    }
+    assert_eq!(setting.cloud.lock().security_groups.len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -260,6 +260,7 @@ async fn a_machine_has_an_address_and_a_volume() {
         image: None,
         user_data: String::new(),
         volumes: vec![VolumeNeed { name: "data".to_owned(), class: String::new(), size_bytes: 1 << 30 }],
+        is_worker: false,
     };
     adapter.provision(machine).await.unwrap();
     let machine = until(&adapter, tag, ResourceState::Ready).await;

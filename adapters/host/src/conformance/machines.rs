@@ -23,6 +23,7 @@ impl Suite<'_> {
             image: None,
             user_data: String::new(),
             volumes: Vec::new(),
+            is_worker: false,
         }
     }
 
@@ -243,7 +244,7 @@ impl Suite<'_> {
         self.provision_and_wait(&request).await?;
 
         // No flavour has this size, so a platform must round it up.
-        let larger = Quantity { cpu_milli: 1500, ..SMALL };
+        let larger = Quantity { cpu_milli: 1500, storage_bytes: 64 << 20, ..SMALL };
         let is_resized = |machine: Option<&Resource>| {
             machine.is_some_and(|machine| machine.state != ResourceState::Pending && machine.has.fits(&larger))
         };

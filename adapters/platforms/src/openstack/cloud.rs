@@ -105,6 +105,8 @@ pub(super) struct Cloud {
     /// Serializes logins.
     logging_in: tokio::sync::Mutex<()>,
     login_guard: LoginGuard,
+    /// Held while a security group is looked up and created.
+    pub(super) creating_group: tokio::sync::Mutex<()>,
     /// The IDs of the servers that this process has seen, by tag.
     pub(super) server_ids: Mutex<BTreeMap<String, String>>,
 }
@@ -150,6 +152,7 @@ impl Cloud {
             session,
             logging_in,
             login_guard: LoginGuard::default(),
+            creating_group: tokio::sync::Mutex::default(),
             server_ids: Mutex::default(),
         })
     }
@@ -353,7 +356,13 @@ impl Cloud {
             CloudError::Refused { service, status, message } => {
                 let code = self.code(service, *status, message);
                 let is_about_networks = message.contains("Multiple possible networks");
-                let hint = if is_about_networks { " Set `network` in the plugin's config." } else { "" };
+                let hint = if is_about_networks {
+                    " Set `network` in the plugin's config."
+                } else if message.contains("port_security_enabled") {
+                    " Enable the network's port security, or let servers reach each other with `security_groups = []`."
+                } else {
+                    ""
+                };
                 AdapterError { retryable: code.is_retryable(), reason: Reason::new(code, format!("{error}{hint}")) }
             }
             CloudError::NoService(_) | CloudError::TooOld { .. } => {

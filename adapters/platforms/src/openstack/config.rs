@@ -5,6 +5,7 @@ use adapter_contract::chips::ChipNames;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 /// The backend's kind.
@@ -49,6 +50,12 @@ pub(super) struct Config {
     /// Network (name or id), `auto` or `none`.
     #[serde(default = "network")]
     pub(super) network: String,
+    /// The addresses from which the node reaches machines. Defaults to those of the plugin's machine.
+    #[serde(default)]
+    pub(super) node_addresses: Option<Vec<IpAddr>>,
+    /// Security groups (names or IDs) for all servers, in place of the plugin's own.
+    #[serde(default)]
+    pub(super) security_groups: Option<Vec<String>>,
     /// Path of `causeway-runner` in the image, or `download`. If set, runs report to the node's runner gateway, which
     /// enables inputs, outputs and leases. Otherwise results come from the console only.
     #[serde(default)]
@@ -243,6 +250,14 @@ impl Config {
             ),
             ("image", text("Default image (name or id) for machines and runs.")),
             ("network", default(network(), "Network (name or id), auto or none.")),
+            (
+                "node_addresses",
+                json!({ "type": "array", "items": string, "description": "The IP addresses that machines admit, as they see the node. Default: those of the plugin's machine." }),
+            ),
+            (
+                "security_groups",
+                json!({ "type": "array", "items": string, "description": "Security groups for all servers, in place of the plugin's own, which keep tenants apart. Empty for the project's default." }),
+            ),
             (
                 "runner",
                 text(

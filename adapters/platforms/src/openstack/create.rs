@@ -3,6 +3,7 @@
 use super::adapter::OpenStackAdapter;
 use super::cloud::Version;
 use super::config::BootVolume;
+use super::firewall::Ingress;
 use super::flavours::Flavour;
 use super::keystone::Service;
 use super::names::Image;
@@ -33,6 +34,7 @@ pub(super) struct NewServer<'a> {
     pub(super) image: Option<&'a str>,
     pub(super) volumes: Vec<VolumeNeed>,
     pub(super) limit_ms: Option<u64>,
+    pub(super) ingress: Ingress,
 }
 
 impl OpenStackAdapter {
@@ -77,6 +79,15 @@ impl OpenStackAdapter {
             boot_from_volume(&mut body["server"], &image, gib, config.boot_volume_type.as_deref());
         }
         self.check_volume_types(&body["server"]).await?;
+
+        // An operator's rules may name groups themselves.
+        if body["server"].get("security_groups").is_none() {
+            let groups = self.cloud.security_groups(new.ingress).await?;
+            if !groups.is_empty() {
+                body["server"]["security_groups"] = groups.iter().map(|group| json!({ "name": group })).collect();
+            }
+        }
+
         let server = self.cloud.create_once(new.tag, &body).await.map_err(self.refused())?;
         let (server, _) = self.until(server, |server| server.has_host() || server.status != "BUILD").await?;
         Ok(server)

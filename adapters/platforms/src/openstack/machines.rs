@@ -2,6 +2,7 @@
 
 use super::adapter::OpenStackAdapter;
 use super::create::NewServer;
+use super::firewall::Ingress;
 use super::flavours::Flavour;
 use super::nova::{BOOT_GIB, KIND, MIN_RAM_BYTES, NovaServer, POOL, ServerTag};
 use super::sizing::{Disk, smallest};
@@ -59,6 +60,7 @@ impl OpenStackAdapter {
             image: request.image.as_deref(),
             volumes: request.volumes.clone(),
             limit_ms: None,
+            ingress: if request.is_worker { Ingress::NodeAndWorkers } else { Ingress::Node },
         };
         let server = self.create(new, |_| request.user_data.clone()).await?;
         self.resource_of(request.tag, &server).await
@@ -168,8 +170,9 @@ impl OpenStackAdapter {
         let asked = match action {
             PowerAction::Start if on => None,
             PowerAction::Stop if server.status == "SHUTOFF" => None,
+            // For both, Nova asks the guest first, and cuts the power after its own timeout.
             PowerAction::Stop => Some(json!({ "os-stop": null })),
-            PowerAction::Restart if on => Some(json!({ "reboot": { "type": "HARD" } })),
+            PowerAction::Restart if on => Some(json!({ "reboot": { "type": "SOFT" } })),
             PowerAction::Start | PowerAction::Restart => Some(json!({ "os-start": null })),
         };
         if let Some(asked) = asked {

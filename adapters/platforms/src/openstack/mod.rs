@@ -2,7 +2,8 @@
 //! requested through PCI aliases, Placement resource classes or Cyborg device profiles.
 //!
 //! `cloud` is the authenticated HTTP client, `inventory` maps Placement providers to servers and classes, and `sizing`
-//! chooses a flavour and a disk for a request. `machines` and `runs` implement the adapter's operations, and `monitor`
+//! chooses a flavour and a disk for a request, and `firewall` its
+//! security group. `machines` and `runs` implement the adapter's operations, and `monitor`
 //! polls in the background. A server's metadata holds its tag and the run's result, so a new process can take over.
 //! Platform names are mapped by `configs/rules/openstack.toml`.
 
@@ -12,6 +13,7 @@ mod chips;
 mod cloud;
 mod config;
 mod create;
+mod firewall;
 mod flavours;
 mod inventory;
 mod keystone;

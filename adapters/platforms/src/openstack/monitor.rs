@@ -81,6 +81,10 @@ impl OpenStackAdapter {
                 notes.push(format!("no server can start until `network` names one of {}", names.join(", ")));
             }
         }
+        match cloud.update_security_groups().await {
+            Err(error) if !error.is_status(404) => notes.push(format!("cannot update the security groups: {error}")),
+            _ => {}
+        }
         notes.extend(self.flavour_list().await?.notes(&self.chips, &hosts.pools, &hosts.installed));
         Ok(notes)
     }

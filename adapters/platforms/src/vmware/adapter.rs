@@ -53,6 +53,8 @@ pub(super) struct VmwareAdapter {
     locks: Mutex<BTreeMap<String, Arc<AsyncMutex<()>>>>,
     /// Machines being provisioned, by tag.
     pub(super) provisioning: Mutex<BTreeMap<String, Provisioning>>,
+    /// When each guest that is being stopped was first asked to shut down, by its machine's ID.
+    pub(super) shutdowns: Mutex<BTreeMap<String, Instant>>,
     /// Whether change notifications from the vCenter are currently working.
     pub(super) notifications_work: AtomicBool,
     /// A reference for background tasks that outlive a call.
@@ -91,6 +93,7 @@ impl VmwareAdapter {
             deleted: Mutex::default(),
             locks,
             provisioning,
+            shutdowns: Mutex::default(),
             notifications_work,
             weak_self,
         }

@@ -1,5 +1,5 @@
-//! Maps a machine's volumes to virtual disks, choosing a datastore and controller for each. The vCenter deletes them
-//! with the machine.
+//! Grows a machine's own disk, and maps its volumes to further disks, choosing a datastore and controller for each. The
+//! vCenter deletes them with the machine.
 
 use super::adapter::VmwareAdapter;
 use super::machine::{DISKS, Machine, MachineSpec};
@@ -26,6 +26,51 @@ const FIRST_KEY: u32 = 10_000;
 struct Disk {
     store: String,
     bytes: u64,
+}
+
+/// The disk that a machine boots from, as the vCenter describes it.
+#[derive(Debug, Clone)]
+pub(super) struct RootDisk(Element);
+
+impl RootDisk {
+    /// The first disk of the first controller.
+    pub(super) fn among(devices: &[Element]) -> Option<Self> {
+        let number = |disk: &Element, name: &str| disk.text_at(name).parse::<i64>().unwrap_or(0);
+        let disks = devices.iter().filter(|device| device.kind() == "VirtualDisk");
+        disks.min_by_key(|disk| (number(disk, "controllerKey"), number(disk, "unitNumber"))).cloned().map(Self)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.text_at("capacityInKB").parse::<u64>().unwrap_or(0).saturating_mul(1024)
+    }
+}
+
+/// Removes a disk's references to datastores, which are optional in a request and which [`Element::written`] cannot write.
+fn remove_references(element: &mut Element) {
+    element.children.retain(|child| child.name != "datastore");
+    element.children.iter_mut().for_each(remove_references);
+}
+
+/// The device change that grows a machine's own disk to at least `bytes`. Empty if it is that large, since none can shrink.
+pub(super) fn growth(machine: &Machine, bytes: u64) -> Result<String, AdapterError> {
+    if bytes <= machine.has().storage_bytes {
+        return Ok(String::new());
+    }
+    let Some(RootDisk(mut disk)) = machine.root_disk.clone() else {
+        return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, "storage: the machine's template has no disk"));
+    };
+
+    // An edit replaces the device's whole description.
+    remove_references(&mut disk);
+    let bytes = bytes.div_ceil(1 << 20).saturating_mul(1 << 20);
+    for field in &mut disk.children {
+        match field.name.as_str() {
+            "capacityInKB" => field.text = (bytes >> 10).to_string(),
+            "capacityInBytes" => field.text = bytes.to_string(),
+            _ => {}
+        }
+    }
+    Ok(format!("<deviceChange><operation>edit</operation>{}</deviceChange>", disk.written("device")))
 }
 
 /// A datastore that the machine can access.

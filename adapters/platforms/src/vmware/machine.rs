@@ -2,7 +2,8 @@
 
 use super::config::{Config, DOWNLOAD};
 use super::convert::{ConvertedMachine, Converter, MachineRun, MachineState};
-use super::vim::Object;
+use super::disks::RootDisk;
+use super::vim::{DEVICES, Object};
 use super::xml::printable;
 use adapter_contract::bootstrap::fetch_runner_function;
 use adapter_contract::contract::{AdapterError, RunEnd, RunState, Usage};
@@ -28,6 +29,7 @@ pub(super) const POOL: &str = "causeway.pool";
 pub(super) const CLASS: &str = "causeway.class";
 /// The node that created the machine, since several may share a vCenter.
 pub(super) const OWNER: &str = "causeway.owner";
+/// The size that was ordered, which provisioning applies after the clone. It says nothing about the present size.
 pub(super) const CPU: &str = "causeway.cpu_milli";
 pub(super) const MEMORY: &str = "causeway.memory_bytes";
 pub(super) const STORAGE: &str = "causeway.storage_bytes";
@@ -41,8 +43,9 @@ pub(super) const CUSTOMIZATION: &str = "causeway.customization";
 pub(super) const CONNECTION: &str = "runtime.connectionState";
 
 /// The properties fetched for a machine.
-pub(super) const PROPERTIES: [&str; 10] = [
+pub(super) const PROPERTIES: [&str; 11] = [
     "name",
+    DEVICES,
     CONNECTION,
     "guest.toolsRunningStatus",
     "runtime.powerState",
@@ -67,6 +70,9 @@ pub(super) struct Machine {
     pub(super) version: String,
     pub(super) cpu_milli: u64,
     pub(super) memory_bytes: u64,
+    pub(super) root_disk: Option<RootDisk>,
+    /// The number of its passthrough devices and vGPUs.
+    pub(super) chips: u64,
     pub(super) address: String,
     pub(super) tools_running: bool,
     /// Why provisioning failed.
@@ -104,6 +110,8 @@ impl Machine {
             version: object.text("config.changeVersion").to_owned(),
             cpu_milli,
             memory_bytes,
+            root_disk: RootDisk::among(object.list(DEVICES)),
+            chips: object.list(DEVICES).iter().filter(|device| device.kind() == "VirtualPCIPassthrough").count() as u64,
             address: object.text("guest.ipAddress").to_owned(),
             tools_running: object.text("guest.toolsRunningStatus") == "guestToolsRunning",
             failed: None,
@@ -124,6 +132,8 @@ impl Machine {
             version,
             cpu_milli: 0,
             memory_bytes: 0,
+            root_disk: None,
+            chips: 0,
             address,
             tools_running: false,
             failed,
@@ -140,6 +150,16 @@ impl Machine {
 
     pub(super) fn mark(&self, name: &str) -> u64 {
         self.extra.get(name).and_then(|text| text.parse().ok()).unwrap_or(0)
+    }
+
+    /// Its size, as the vCenter reports it. A vGPU's profile may be a part of a chip, as it was ordered.
+    pub(super) fn has(&self) -> Quantity {
+        Quantity {
+            cpu_milli: self.cpu_milli,
+            memory_bytes: self.memory_bytes,
+            storage_bytes: self.root_disk.as_ref().map_or(0, RootDisk::bytes),
+            chip_milli: self.mark(CHIPS).min(self.chips.saturating_mul(1000)),
+        }
     }
 
     /// The resources requested when the machine was cloned.

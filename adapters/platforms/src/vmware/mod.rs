@@ -4,8 +4,8 @@
 //!
 //! - `soap` keeps the vim25 session, `vim` wraps the methods in use, and `xml` parses responses.
 //! - `adapter` implements the contract, `inventory` lists servers, `resources` manages standalone machines, `runs` derives
-//!   run states, and `waiting` explains a run that has not started.
-//! - `cloning` clones machines, `provisioning` resumes provisioning that outlasts a call, and `disks` adds volumes.
+//!   run states, `power` switches machines, and `waiting` explains a run that has not started.
+//! - `cloning` clones machines, `provisioning` resumes provisioning that outlasts a call, and `disks` sizes disks.
 //! - `convert` applies the rules in `configs/rules/vmware.toml` to vCenter data, sizes and devices.
 //! - `updates` receives change notifications, `chips` finds accelerators, and `history` reads events to explain
 //!   why a machine is off or gone.
@@ -20,6 +20,7 @@ mod disks;
 mod history;
 mod inventory;
 mod machine;
+mod power;
 mod provisioning;
 mod resources;
 mod runs;

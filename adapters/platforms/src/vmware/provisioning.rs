@@ -4,7 +4,8 @@
 use super::adapter::{VmwareAdapter, now_ms};
 use super::cloning::size_elements;
 use super::config::Class;
-use super::machine::{CONNECTION, MADE, Machine, MachineSpec, Provisioning, READY, STOP, ensure_reachable};
+use super::disks::growth;
+use super::machine::{CONNECTION, LIMIT, MADE, Machine, MachineSpec, Provisioning, READY, STOP, ensure_reachable};
 use super::soap::CallError;
 use super::vim::extra;
 use super::xml::escaped;
@@ -169,7 +170,9 @@ impl VmwareAdapter {
             // A machine with a passthrough device or a vGPU starts only if all of its memory is reserved.
             let reserve = if devices.is_empty() { "" } else { RESERVE_ALL_MEMORY };
             let size = size_elements(&size);
-            let disks = self.disk_changes(machine).await?;
+            // A run works on the template's disk.
+            let disk_bytes = if machine.extra.contains_key(LIMIT) { 0 } else { machine.need().storage_bytes };
+            let disks = growth(machine, disk_bytes).map_err(CallError::Refused)? + &self.disk_changes(machine).await?;
             // `changeVersion` stops two concurrent processes from adding chips and disks twice.
             let version = match machine.version.as_str() {
                 "" => String::new(),

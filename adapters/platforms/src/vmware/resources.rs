@@ -3,8 +3,9 @@
 use super::adapter::VmwareAdapter;
 use super::cloning::size_elements;
 use super::convert::{MachineSize, MachineState};
-use super::machine::{CHIPS, Machine, MachineSpec, STORAGE};
-use super::vim::{Object, extra};
+use super::disks::growth;
+use super::machine::{CHIPS, Machine, MachineSpec};
+use super::vim::Object;
 use adapter_contract::contract::AdapterError;
 use adapter_contract::resources::{PowerAction, ProvisionRequest, Resource, ResourceState, ResourceTag};
 use cpi::reason::ReasonCode;
@@ -51,18 +52,17 @@ impl VmwareAdapter {
             tag,
             state,
             handle: machine.id.clone(),
-            has: Quantity {
-                cpu_milli: machine.cpu_milli,
-                memory_bytes: machine.memory_bytes,
-                storage_bytes: machine.mark(STORAGE),
-                chip_milli: machine.mark(CHIPS),
-            },
+            has: machine.has(),
             addresses: Some(machine.address.clone()).filter(|address| !address.is_empty()).into_iter().collect(),
         }
     }
 
     pub(super) async fn machine_with(&self, tag: ResourceTag) -> Result<Option<Resource>, AdapterError> {
-        Ok(self.find_and_resume(&machine_tag(tag)).await?.map(|machine| Self::resource_of(tag, &machine)))
+        let Some(machine) = self.find_and_resume(&machine_tag(tag)).await? else { return Ok(None) };
+        if !machine.on {
+            self.forget_shutdown(&machine);
+        }
+        Ok(Some(Self::resource_of(tag, &machine)))
     }
 
     async fn existing_machine(&self, tag: ResourceTag) -> Result<Machine, AdapterError> {
@@ -102,7 +102,11 @@ impl VmwareAdapter {
         }
         let class = self.class_of(&machine)?;
         let cluster = self.cluster(class).await?;
-        self.ensure_a_host_has(class, &cluster, &self.chips(class, &cluster).await?, &need).await?;
+        let disk = growth(&machine, need.storage_bytes)?;
+        // A template's disk may be larger than what the class offers.
+        let checked = if disk.is_empty() { Quantity { storage_bytes: 0, ..need } } else { need };
+        self.ensure_a_host_has(class, &cluster, &self.chips(class, &cluster).await?, &checked).await?;
+
         let properties = [CPUS, MEMORY_MB, POWER, CPU_HOT_ADD, MEMORY_HOT_ADD];
         let found = self.soap.one("VirtualMachine", &machine.id, &properties).await;
         let deleted = || AdapterError::fatal(ReasonCode::RunLost, format!("machine {tag} was deleted"));
@@ -112,26 +116,12 @@ impl VmwareAdapter {
                 "stop the machine first: while it runs it can only grow, and only if its template enables hot add";
             AdapterError::fatal(ReasonCode::BackendUnsupported, why)
         })?;
-        let storage = need.storage_bytes.to_string();
-        let spec = format!("{size}{}", extra([(STORAGE, storage.as_str())]));
-        self.reconfigure(&machine.id, &spec, self.deadline()).await?;
+        self.reconfigure(&machine.id, &format!("{size}{disk}"), self.deadline()).await?;
         Ok(Self::resource_of(tag, &self.existing_machine(tag).await?))
     }
 
     pub(super) async fn power_machine(&self, tag: ResourceTag, action: PowerAction) -> Result<Resource, AdapterError> {
-        let machine = self.existing_machine(tag).await?;
-        let method = match (action, machine.on) {
-            (PowerAction::Stop, true) => Some("PowerOffVM_Task"),
-            (PowerAction::Restart, true) => Some("ResetVM_Task"),
-            (PowerAction::Start | PowerAction::Restart, false) => Some("PowerOnVM_Task"),
-            (PowerAction::Stop, false) | (PowerAction::Start, true) => None,
-        };
-        if let Some(method) = method {
-            match self.soap.task(method, &machine.id, "", self.deadline()).await {
-                Err(error) if !error.is("InvalidPowerState") => return Err(self.refusal(error)),
-                _ => {}
-            }
-        }
+        self.switch(&self.existing_machine(tag).await?, action).await?;
         Ok(Self::resource_of(tag, &self.existing_machine(tag).await?))
     }
 

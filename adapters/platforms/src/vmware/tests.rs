@@ -1,5 +1,6 @@
 //! Tests XML parsing and escaping, and resumable provisioning against a simulated vCenter.
 
+mod machines;
 mod production;
 
 use super::adapter::VmwareAdapter;
@@ -66,6 +67,9 @@ struct VCenter {
     name: String,
     marks: String,
     on: bool,
+    /// The size of the disk in KiB, after an edit.
+    disk_kib: Option<String>,
+    has_tools: bool,
     deleted: bool,
     requests: Vec<Element>,
     /// Overrides the responses to some requests.
@@ -116,6 +120,9 @@ impl VCenter {
             }
             "ReconfigVM_Task" => {
                 self.mark(spec);
+                let edit = spec.and_then(|spec| spec.all("deviceChange").find(|it| it.text_at("operation") == "edit"));
+                self.disk_kib =
+                    edit.map(|edit| edit.text_at("device.capacityInKB").to_owned()).or(self.disk_kib.take());
                 "change".to_owned()
             }
             "PowerOnVM_Task" => {
@@ -138,6 +145,10 @@ impl VCenter {
 
     fn properties(&self, method: &Element) -> String {
         let power = if self.on { "poweredOn" } else { "poweredOff" };
+        let disk = format!(
+            r#"<d xsi:type="VirtualDisk"><backing><datastore type="Datastore">s</datastore></backing><capacityInKB>{}</capacityInKB></d>"#,
+            self.disk_kib.as_deref().unwrap_or("1048576")
+        );
         match (method.text_at("specSet.propSet.type"), method.text_at("specSet.objectSet.obj")) {
             ("Task", "clone") if !self.cloned => object("clone", &[("info", "<state>running</state>")]),
             ("Task", task) => object(task, &[("info", "<state>success</state>")]),
@@ -152,6 +163,8 @@ impl VCenter {
                     ("name", self.name.as_str()),
                     ("runtime.powerState", power),
                     ("config.extraConfig", self.marks.as_str()),
+                    ("config.hardware.device", disk.as_str()),
+                    ("guest.toolsRunningStatus", if self.has_tools { "guestToolsRunning" } else { "" }),
                 ],
             ),
             _ => {

@@ -178,6 +178,7 @@ impl From<ProvisionRequest> for proto::ProvisionRequest {
             need: Some(request.need.into()),
             image: request.image,
             user_data: request.user_data,
+            is_worker: request.is_worker,
             volumes: request.volumes.into_iter().map(volume).collect(),
         }
     }
@@ -197,6 +198,7 @@ impl TryFrom<proto::ProvisionRequest> for ProvisionRequest {
             tag: required("tag", request.tag)?.try_into()?,
             pool: text("pool", request.pool)?,
             class: text("class", request.class)?,
+            is_worker: request.is_worker,
             need: required("need", request.need)?.into(),
             image: request.image.map(|image| text("image", image)).transpose()?,
             user_data: text("user_data", request.user_data)?,

@@ -130,8 +130,16 @@ async fn a_resize_keeps_the_disk_and_a_flavour_without_one_boots_from_a_volume()
     let cores = |cores: u64| Quantity { cpu_milli: cores * 1000, ..Quantity::default() };
     let provision = async |need| {
         let (tag, pool, class) = (ResourceTag(TaskId(rand::random())), "pool".to_owned(), CLASS.to_owned());
-        let request =
-            ProvisionRequest { tag, pool, class, need, image: None, user_data: String::new(), volumes: Vec::new() };
+        let request = ProvisionRequest {
+            tag,
+            pool,
+            class,
+            need,
+            image: None,
+            user_data: String::new(),
+            volumes: Vec::new(),
+            is_worker: false,
+        };
         adapter.provision(request).await.unwrap();
         until(&adapter, tag, ResourceState::Ready).await
     };

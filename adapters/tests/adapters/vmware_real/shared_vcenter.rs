@@ -87,6 +87,7 @@ pub(super) fn machine(pool: &str, class: &str, chip_milli: u64) -> ProvisionRequ
         image: None,
         user_data: String::new(),
         volumes: Vec::new(),
+        is_worker: false,
     }
 }
 

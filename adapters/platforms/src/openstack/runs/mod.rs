@@ -11,6 +11,7 @@ pub(super) use cache::RunCache;
 
 use super::adapter::OpenStackAdapter;
 use super::create::NewServer;
+use super::firewall::Ingress;
 use super::nova::{KIND, NovaServer, ServerTag, TAG};
 use super::sizing::Disk;
 use adapter_contract::attach::{AttachError, Refusal};
@@ -103,6 +104,7 @@ impl OpenStackAdapter {
             .map(|volume| VolumeNeed { name: volume.name.clone(), class: class.clone(), size_bytes: volume.size_bytes })
             .collect();
         let new = NewServer {
+            ingress: Ingress::Nobody,
             tag: &tag,
             kind: RUN,
             pool: &request.pool,

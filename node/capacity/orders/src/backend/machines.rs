@@ -22,7 +22,7 @@ impl Manual {
             return Ok(machine);
         }
         self.admit(&request)?;
-        let ProvisionRequest { tag, pool, class, need, image, user_data, volumes } = request;
+        let ProvisionRequest { tag, pool, class, need, image, user_data, volumes, .. } = request;
         let volumes = volumes.iter().map(|one| format!("{}: {} bytes {}", one.name, one.size_bytes, one.class));
         let volumes = volumes.map(|text| text.trim_end().to_owned()).collect::<Vec<_>>().join("; ");
         let details = [("image", image.unwrap_or_default()), ("user_data", user_data), ("volumes", volumes)];

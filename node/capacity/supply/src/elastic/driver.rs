@@ -194,6 +194,7 @@ impl Elastic {
                     image: template.image.clone(),
                     user_data: template.user_data(name, &token.encode()),
                     volumes: Vec::new(),
+                    is_worker: true,
                 };
                 let body = serde_json::to_vec(&request).map_err(|it| ApiError::new(Code::Internal, it.to_string()))?;
                 return self.begin(machine, Verb::Provision, body.into()).await;

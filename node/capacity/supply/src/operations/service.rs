@@ -192,6 +192,7 @@ impl OperationService {
                     image,
                     user_data,
                     volumes: volumes.collect(),
+                    is_worker: false,
                 };
                 // The node assigns the tag; it plays no part in matching a repeated request.
                 body = serde_json::to_vec(&request).expect("a request has only plain fields").into();
