@@ -24,7 +24,8 @@ pub struct SecretView {
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SecretValue {
-    /// Text of 1 byte to 64 KiB without NUL characters, stored exactly as sent. It cannot be read back.
+    /// Text of 1 byte to 64 KiB without NUL characters. A single line is stored without white space around it.
+    /// It cannot be read back.
     #[serde(deserialize_with = "unquoted")]
     #[schema(format = Password)]
     pub value: String,
@@ -50,6 +51,15 @@ pub fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// A value without what editors and shells add: a byte order mark, and white space around a single line. Several lines
+/// keep theirs, because a PEM key is invalid without the ending of its last line.
+pub fn trimmed(value: &str) -> &str {
+    let text = value.strip_prefix('\u{feff}').unwrap_or(value);
+    let line = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
+
+    if line.contains('\n') { text } else { line }
+}
+
 /// Checks that a value fits in an environment variable.
 pub fn check_value(value: &str) -> Result<(), &'static str> {
     match value.len() {
@@ -57,5 +67,19 @@ pub fn check_value(value: &str) -> Result<(), &'static str> {
         bytes if bytes > VALUE_BYTES_MAX => Err("the value is longer than 64 KiB"),
         _ if value.contains('\0') => Err("the value contains a NUL character; encode binary data with base64"),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_line_loses_its_white_space() {
+        for value in ["a b", "a b \n", "\na b\r\n", "\u{feff}a b", "\u{feff} a b\u{a0}"] {
+            assert_eq!(trimmed(value), "a b", "{value:?}");
+        }
+        assert_eq!(trimmed("\u{feff}-----BEGIN\nAAAA\n"), "-----BEGIN\nAAAA\n");
+        assert_eq!(trimmed(" \r\n"), "");
     }
 }

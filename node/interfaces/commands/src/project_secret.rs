@@ -6,7 +6,7 @@ use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column, wide};
 use crate::{Context, ListArgs, confirm, secret};
 use clap::Subcommand;
-use node_api::secrets::{SecretValue, SecretView, VALUE_BYTES_MAX, check_name, check_value};
+use node_api::secrets::{SecretValue, SecretView, VALUE_BYTES_MAX, check_name, check_value, trimmed};
 use reqwest::Method;
 use std::io::{IsTerminal as _, Read};
 use std::path::PathBuf;
@@ -127,7 +127,7 @@ fn prompt() -> Result<String, CliError> {
     Ok(value)
 }
 
-/// Reads a value as editors and shells save it: drops a byte order mark and a single line's ending, and turns CRLF into LF.
+/// Decodes a value as editors and shells save it, and turns CRLF into LF. The node trims it.
 fn read(source: impl Read) -> Result<String, String> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(INPUT_BYTES_MAX + 1));
     source.take(INPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
@@ -136,13 +136,9 @@ fn read(source: impl Read) -> Result<String, String> {
     }
     let (encoding, mark) = encoding_rs::Encoding::for_bom(&bytes).unwrap_or((encoding_rs::UTF_8, 0));
     let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark..]);
-    let mut value = text.ok_or("the value is not UTF-8 text; encode binary data with base64")?.replace("\r\n", "\n");
-    // A PEM key is invalid without the ending of its last line, so only a single line loses it.
-    let line = value.trim_end_matches(['\r', '\n']);
-    if !line.contains('\n') {
-        value.truncate(line.len());
-    }
-    check_value(&value)?;
+    let value = text.ok_or("the value is not UTF-8 text; encode binary data with base64")?.replace("\r\n", "\n");
+
+    check_value(trimmed(&value))?;
     Ok(value)
 }
 
@@ -155,7 +151,7 @@ mod tests {
         let utf16: Vec<u8> = "\u{feff} 口令 x \r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         let saved = [" 口令 x ", " 口令 x \n", " 口令 x \r\n\r\n", "\u{feff} 口令 x \r\n"].map(str::as_bytes);
         for bytes in saved.into_iter().chain([&utf16[..]]) {
-            assert_eq!(read(bytes).as_deref(), Ok(" 口令 x "));
+            assert_eq!(trimmed(&read(bytes).unwrap()), "口令 x");
         }
         assert_eq!(read(&b"-----BEGIN\r\nAAAA\r\n"[..]).as_deref(), Ok("-----BEGIN\nAAAA\n"));
     }

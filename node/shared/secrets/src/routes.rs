@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use node_api::access::Permission;
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, FieldError};
-use node_api::secrets::{SecretValue, SecretView, check_name, check_value};
+use node_api::secrets::{SecretValue, SecretView, check_name, check_value, trimmed};
 use node_dependencies::{Kind, Mode, Removal};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
@@ -47,8 +47,10 @@ async fn set(
 ) -> Result<Json<SecretView>, ApiError> {
     let owner = creator.owner(&state, Permission::Secrets)?;
     check_name(&name).map_err(|problem| ApiError::parameter("secret", problem))?;
-    check_value(&value).map_err(|problem| ApiError::field(FieldError::new("value", problem)))?;
-    Ok(Json(secrets?.0.set(&owner, &name, Secret::new(value.into_bytes())).await?))
+
+    let value = trimmed(&value);
+    check_value(value).map_err(|problem| ApiError::field(FieldError::new("value", problem)))?;
+    Ok(Json(secrets?.0.set(&owner, &name, Secret::new(value.as_bytes().to_vec())).await?))
 }
 
 /// Options for deleting a secret.
