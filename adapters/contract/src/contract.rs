@@ -343,6 +343,13 @@ pub trait Adapter: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    /// Returns the digest, as `sha256:HEX`, of all that each rank has fetched from the run's URL inputs. The task's
+    /// later runs get it in [`crate::job::DOWNLOADS_DIGEST_VARIABLE`]. Empty if the backend does not know it.
+    async fn download_digests(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        let _ = key;
+        Ok(Vec::new())
+    }
+
     /// Starts a run, or finds the one that has this key. Returns once the intent is on disk and the run is starting.
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError>;
 

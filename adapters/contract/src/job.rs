@@ -38,6 +38,9 @@ pub fn runner_input_bytes(request: &crate::contract::RunRequest) -> u64 {
 /// the job feature `ARGS` gets it.
 pub const ARGS_VARIABLE: &str = "CAUSEWAY_ARGS";
 
+/// The variable with the digest of an earlier run's downloads. A run that fetches other content fails.
+pub const DOWNLOADS_DIGEST_VARIABLE: &str = "CAUSEWAY_DOWNLOADS_DIGEST";
+
 /// The variable of a run's `env` that is `root` if the task has `user: root`. Only a backend with the job feature
 /// `ROOT` gets it.
 pub const USER_VARIABLE: &str = "CAUSEWAY_USER";

@@ -163,6 +163,15 @@ impl Adapter for PluginAdapter {
         Ok(self.call("get_image_digests", proto::RunKey::from(key), get).await?.digests)
     }
 
+    async fn download_digests(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        if let Some((gateway, _)) = self.gateway_view(&key) {
+            return Ok(gateway.download_digests(&key));
+        }
+        let get =
+            |mut client: Client, request| async move { or_default(client.images.get_image_digests(request).await) };
+        Ok(self.call("get_image_digests", proto::RunKey::from(key), get).await?.download_digests)
+    }
+
     async fn usage(&self, key: RunKey) -> Result<Vec<adapter_contract::usage::Sample>, AdapterError> {
         if let Some((gateway, _)) = self.gateway_view(&key) {
             return Ok(gateway.usage(&key));

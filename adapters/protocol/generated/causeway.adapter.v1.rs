@@ -5489,6 +5489,9 @@ pub struct ImageDigests {
     /// `sha256:HEX` for each rank that has pulled the image.
     #[prost(string, repeated, tag = "1")]
     pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// `sha256:HEX` of the run's downloads, for each rank that has fetched them. Later runs get it in their variables.
+    #[prost(string, repeated, tag = "2")]
+    pub download_digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod images_client {

@@ -1237,6 +1237,9 @@ pub struct Progress {
     /// One line about the current transfer; empty if there is none.
     #[prost(string, tag = "1")]
     pub text: ::prost::alloc::string::String,
+    /// `sha256:HEX` of the downloads, once they are complete.
+    #[prost(string, tag = "2")]
+    pub download_digest: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Renew {

@@ -8,6 +8,7 @@ use adapter_contract::contract::{RunEnd, Usage};
 use adapter_contract::{gang_policy, steady_ms};
 use adapter_files::checkpoint::gang::GangProgress;
 use consensus_gang::{Coordinator, EndCause, Journal, RankReport, Verdict};
+use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use std::sync::{Arc, Mutex};
 
@@ -28,6 +29,8 @@ pub(super) struct Rank {
     pub delivery: DeliveryRequest,
     /// Its last warning, or report on a transfer.
     pub progress: Option<String>,
+    /// The digest of its downloads.
+    pub download_digest: Option<ContentDigest>,
     /// When it last sent a piece of an output or a checkpoint.
     pub sent_at: Option<std::time::Instant>,
 }

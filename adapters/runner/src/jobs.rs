@@ -118,6 +118,13 @@ impl RunnerGateway {
         crate::checkpoints::latest(&self.inner.folder(key)).filter(|found| found.sequence > after)
     }
 
+    /// The digest of the downloads of each rank that has fetched them.
+    pub fn download_digests(&self, key: &RunKey) -> Vec<String> {
+        let runs = lock(&self.inner.runs);
+        let ranks = runs.get(key).into_iter().flat_map(|run| &run.gang.ranks);
+        ranks.filter_map(|rank| rank.download_digest).map(|digest| digest.to_string()).collect()
+    }
+
     /// What the run's runners last reported about their transfers and checkpoints.
     pub fn progress(&self, key: &RunKey) -> Option<String> {
         let runs = lock(&self.inner.runs);

@@ -339,6 +339,10 @@ impl Adapter for LocalAdapter {
         Ok(folder::read_json::<String>(&self.folder(key).join(IMAGE_DIGEST)).into_iter().collect())
     }
 
+    async fn download_digests(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        Ok(folder::read_json::<String>(&self.folder(key).join(folder::DOWNLOAD_DIGEST)).into_iter().collect())
+    }
+
     async fn limits(&self) -> Result<BTreeMap<String, PoolLimits>, AdapterError> {
         Ok(self.inner.accelerators.limits(&self.offered_pools()))
     }

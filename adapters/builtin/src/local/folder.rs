@@ -53,6 +53,8 @@ pub(crate) const LAPSED: &str = "lapsed";
 /// The command's time limit in ms, once it has been raised.
 pub(crate) const TIME_LIMIT: &str = "time-limit";
 pub(crate) const PROGRESS: &str = "progress";
+/// The digest of the run's downloads, once they are complete.
+pub(crate) const DOWNLOAD_DIGEST: &str = "download-digest.json";
 pub(crate) const USAGE: &str = "usage.json";
 /// Attempts, 1 ms apart, to take a lock that another process may be probing briefly.
 const CLAIM_TRIES: u32 = 100;

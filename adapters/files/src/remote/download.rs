@@ -56,10 +56,10 @@ async fn file(session: &Session<'_>, download: &Download) -> Result<(), Reason> 
     if !download.from.starts_with("s3://") {
         let invalid = |error| Reason::new(ReasonCode::ObjectMissing, format!("not a valid URL: {error}"));
         let url = Url::parse(&download.from).map_err(invalid)?;
-        return fetch(session, Location::Web(url), download.digest, file).await.map(drop);
+        return fetch(session, Location::Web(url), download.digest, &download.path, file).await.map(drop);
     }
     let (store, key) = Store::open(&download.from, session.settings)?;
-    let fetched = fetch(session, Location::Object(&store, key), download.digest, file).await;
+    let fetched = fetch(session, Location::Object(&store, key), download.digest, &download.path, file).await;
     // A server that stores real folders may return one as an empty object.
     if matches!(fetched, Ok(0) | Err(Reason { code: ReasonCode::ObjectMissing, .. }))
         && store.list(&session.http, &format!("{key}/"), None).await.is_ok_and(|page| !page.listing.contents.is_empty())
@@ -150,7 +150,7 @@ async fn object(
         return create_folder(session.root, &path).map(drop);
     }
     let file = create_file(session.root, &path, download.executable)?;
-    fetch(session, Location::Object(store, key), None, file).await.map(drop)
+    fetch(session, Location::Object(store, key), None, &path, file).await.map(drop)
 }
 
 fn outside(path: &str) -> Reason {

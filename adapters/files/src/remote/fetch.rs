@@ -42,6 +42,9 @@ pub trait Source {
         Ok(())
     }
 
+    /// Reports the next bytes of the file.
+    fn received(&self, _bytes: &[u8]) {}
+
     /// Reports a change of the file's length.
     fn resized(&self, before: u64, after: u64);
 }
@@ -298,6 +301,8 @@ impl<S: Source> Fetch<'_, S> {
         if let Some(checksum) = &mut self.checksum {
             checksum.update(bytes);
         }
+
+        self.source.received(bytes);
 
         let before = self.written;
         self.written += bytes.len() as u64;

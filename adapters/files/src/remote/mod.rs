@@ -26,17 +26,21 @@ pub use retry::{Retries, RetryPolicy};
 pub use source::is_expired_redirect;
 
 use crate::space::Claim;
+use adapter_contract::job::{DOWNLOADS_DIGEST_VARIABLE, RunOptions};
+use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{Download, Upload};
 use cpi::units::ByteSize;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+/// The digest of no downloads.
+const NO_CONTENT: ContentDigest = ContentDigest([0; 32]);
 /// Files that move at once.
 const FILES_AT_ONCE: usize = 8;
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -96,34 +100,51 @@ pub fn download(
     settings: &Settings,
     progress: &mut dyn FnMut(&str),
 ) -> Result<(), Reason> {
-    download_except(root, downloads, None, settings, progress)
+    let session = Session::new(root, settings)?;
+    block_on(session.watch(download::all(&session, downloads), progress))
 }
 
-/// Like [`download`], but fetches nothing into the folder `except`, which is relative to `root`.
-pub fn download_except(
+/// Like [`download`], for the inputs of a run. It fetches nothing into a restored checkpoint, and grows `claim` before
+/// it writes: by the announced lengths, or else as the bytes arrive.
+///
+/// Returns one digest for the names and contents of all files. Fails if that differs from the one that `settings` has
+/// from an earlier run.
+pub fn download_for_run(
     root: &Path,
-    downloads: &[Download],
-    except: Option<&Path>,
-    settings: &Settings,
-    progress: &mut dyn FnMut(&str),
-) -> Result<(), Reason> {
-    download_with_claim(root, downloads, except, None, settings, progress)
-}
-
-/// Like [`download_except`], and grows `claim` before it writes: by the announced lengths, or else as the bytes arrive.
-pub fn download_with_claim(
-    root: &Path,
-    downloads: &[Download],
-    except: Option<&Path>,
+    options: &RunOptions,
     claim: Option<Claim>,
     settings: &Settings,
     progress: &mut dyn FnMut(&str),
-) -> Result<(), Reason> {
+) -> Result<ContentDigest, Reason> {
+    let downloads = &options.downloads;
     if downloads.is_empty() {
-        return Ok(());
+        return Ok(NO_CONTENT);
     }
-    let session = Session { except, space: space::SharedSpace::new(claim), ..Session::new(root, settings)? };
-    block_on(session.watch(download::all(&session, downloads), progress))
+
+    // Only a first run downloads into the checkpoint, and a run may replace what it has read.
+    let checkpoint = options.checkpoint.iter().map(|folder| folder.path.as_str()).filter(|path| *path != ".");
+    let is_written = |from: &str| options.uploads.iter().any(|it| it.to.starts_with(from) || from.starts_with(&it.to));
+    let written = downloads.iter().filter(|download| is_written(&download.from)).map(|download| download.path.as_str());
+
+    let session = Session {
+        except: crate::checkpoint::restored_folder(options),
+        unpinned: checkpoint.chain(written).map(|path| root.join(path)).collect(),
+        space: space::SharedSpace::new(claim),
+        ..Session::new(root, settings)?
+    };
+    block_on(session.watch(download::all(&session, downloads), progress))?;
+
+    let digest = session.digest.get();
+    if settings.variable(&[DOWNLOADS_DIGEST_VARIABLE]).is_some_and(|earlier| earlier != digest.to_string()) {
+        let paths: Vec<&str> = downloads.iter().filter(|it| it.digest.is_none()).map(|it| it.path.as_str()).collect();
+        let why = format!(
+            "a URL input has changed since the task's first run; put its earlier content back, or submit a new task. \
+             Check {}",
+            paths.join(", ")
+        );
+        return Err(Reason::new(ReasonCode::InputCorrupt, why));
+    }
+    Ok(digest)
 }
 
 /// Fails if the store would refuse one of `uploads`. Call it before the command, whose results would otherwise be lost.
@@ -218,6 +239,10 @@ struct Session<'a> {
     root: &'a Path,
     /// A folder that downloads leave alone.
     except: Option<&'a Path>,
+    /// The files and folders that `digest` leaves out.
+    unpinned: Vec<PathBuf>,
+    /// Of the files so far.
+    digest: Cell<ContentDigest>,
     settings: &'a Settings,
     http: http::Http,
     space: space::SharedSpace,
@@ -235,6 +260,8 @@ impl<'a> Session<'a> {
         Ok(Self {
             root,
             except: None,
+            unpinned: Vec::new(),
+            digest: Cell::new(NO_CONTENT),
             settings,
             http,
             space: space::SharedSpace::default(),
@@ -243,6 +270,17 @@ impl<'a> Session<'a> {
             bytes: Cell::new(0),
             has_conditional_writes: Cell::new(true),
         })
+    }
+
+    /// Adds a complete file to the digest. Files end in any order, so their hashes are combined by XOR.
+    fn note_file(&self, path: &str, sha256: &[u8]) {
+        self.files.update(|files| files + 1);
+        if self.unpinned.iter().any(|place| self.root.join(path).starts_with(place)) {
+            return;
+        }
+
+        let own = ContentDigest::of(&[sha256, path.as_bytes()].concat());
+        self.digest.update(|all| ContentDigest(std::array::from_fn(|at| all.0[at] ^ own.0[at])));
     }
 
     /// Fails if `more` bytes, besides those already downloaded, would exceed the run's storage.

@@ -10,7 +10,9 @@ use super::space::FileSpace;
 use cpi::ids::ContentDigest;
 use cpi::reason::Reason;
 use reqwest::{Response, Url};
+use ring::digest::{Context, SHA256};
 use rusty_s3::S3Action as _;
+use std::cell::RefCell;
 use std::fs::File;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -20,18 +22,22 @@ pub(super) enum Location<'a> {
     Object(&'a Store<'a>, &'a str),
 }
 
-/// Writes the content at `location` to the empty `file`, and returns its length.
+/// Writes the content at `location` to the empty `file`, which is at `path`, and returns its length.
 pub(super) async fn fetch(
     session: &Session<'_>,
     location: Location<'_>,
     digest: Option<ContentDigest>,
+    path: &str,
     file: File,
 ) -> Result<u64, Reason> {
     let expected = Expected { length: None, checksum: digest.map(Checksum::of_task) };
-    let input = Input { session, location, space: session.space.for_file() };
+    let hasher = digest.is_none().then(|| RefCell::new(Context::new(&SHA256)));
+    let input = Input { session, location, space: session.space.for_file(), hasher };
     let length = fetch::fetch(&input, expected, file).await?;
 
-    session.files.update(|files| files + 1);
+    // A stated digest is verified, so it stands for the content.
+    let sha256 = input.hasher.as_ref().map(|hasher| hasher.borrow().clone().finish());
+    session.note_file(path, sha256.as_ref().map(AsRef::<[u8]>::as_ref).unwrap_or_default());
     Ok(length)
 }
 
@@ -48,6 +54,8 @@ struct Input<'a> {
     session: &'a Session<'a>,
     location: Location<'a>,
     space: FileSpace<'a>,
+    /// Of the content so far, unless the task states its digest.
+    hasher: Option<RefCell<Context>>,
 }
 
 impl Source for Input<'_> {
@@ -97,7 +105,16 @@ impl Source for Input<'_> {
         self.space.reserve(bytes)
     }
 
+    fn received(&self, bytes: &[u8]) {
+        if let Some(hasher) = &self.hasher {
+            hasher.borrow_mut().update(bytes);
+        }
+    }
+
     fn resized(&self, before: u64, after: u64) {
+        if let Some(hasher) = self.hasher.as_ref().filter(|_| after == 0) {
+            hasher.replace(Context::new(&SHA256));
+        }
         self.session.bytes.update(|total| total - before + after);
         self.space.written(after.saturating_sub(before));
     }

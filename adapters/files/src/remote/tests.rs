@@ -219,11 +219,32 @@ fn a_download_that_the_ledger_refuses_writes_nothing() {
         let claim = crate::space::Ledger::simulated(free_bytes).empty_claim();
         let input = Download { path: "in".into(), from: from.into(), digest: None, executable: false };
 
-        let reason = download_with_claim(root.path(), &[input], None, Some(claim), &settings, &mut |_| ()).unwrap_err();
+        let options = RunOptions { downloads: vec![input], ..RunOptions::default() };
+
+        let reason = download_for_run(root.path(), &options, Some(claim), &settings, &mut |_| ()).unwrap_err();
         assert_eq!(reason.code, ReasonCode::DiskFull, "{reason}");
         assert!(fs::read(root.path().join("in")).unwrap_or_default().is_empty());
     }
     assert_eq!(server.requests().len(), 3);
+}
+
+#[test]
+fn a_later_run_gets_the_content_of_the_first_or_fails() {
+    let server = Server::start(|number, _| response(200, "", if number < 2 { "first order" } else { "other order" }));
+    let input = Download { path: "corpus.txt".into(), from: server.url.clone(), digest: None, executable: false };
+    let options = RunOptions { downloads: vec![input], ..RunOptions::default() };
+    let run = |settings: &Settings| {
+        let root = tempfile::tempdir().unwrap();
+        download_for_run(root.path(), &options, None, settings, &mut |_| ())
+    };
+
+    let first = run(&settings(&[])).unwrap();
+    let pinned = settings(&[(DOWNLOADS_DIGEST_VARIABLE, &first.to_string())]);
+    assert_eq!(run(&pinned).unwrap(), first);
+
+    let reason = run(&pinned).unwrap_err();
+    assert_eq!(reason.code, ReasonCode::InputCorrupt);
+    assert!(reason.detail.contains("corpus.txt"), "{reason}");
 }
 
 #[test]

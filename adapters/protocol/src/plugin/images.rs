@@ -9,6 +9,7 @@ impl proto::images_server::Images for Service {
     async fn get_image_digests(&self, request: Request<proto::RunKey>) -> Answer<proto::ImageDigests> {
         let key = key(Some(request.into_inner()))?;
         let digests = self.adapter()?.image_digests(key).await.map_err(|error| status_of(&error))?;
-        Ok(Response::new(proto::ImageDigests { digests }))
+        let download_digests = self.adapter()?.download_digests(key).await.map_err(|error| status_of(&error))?;
+        Ok(Response::new(proto::ImageDigests { digests, download_digests }))
     }
 }

@@ -144,7 +144,7 @@ impl Connection {
                         self.storage.keep_checkpoint(draft.take(), end).await?;
                         self.send(ToRunner::CheckpointKept(proto::CheckpointKept { sequence })).await?;
                     }
-                    Some(FromRunner::Progress(progress)) => self.storage.keep_progress(&progress.text),
+                    Some(FromRunner::Progress(progress)) => self.storage.keep_progress(&progress),
                     Some(FromRunner::End(end)) => {
                         let has_failed = !end.reason_code.is_empty();
                         self.storage.keep_end(&record, end).await?;

@@ -51,9 +51,12 @@ impl RankStorage {
         }
     }
 
-    pub fn keep_progress(&self, text: &str) {
-        let line: String = text.chars().filter(|c| !c.is_control()).take(Reason::DETAIL_CHARS_MAX).collect();
-        self.update(|rank| rank.progress = Some(line).filter(|line| !line.is_empty()));
+    pub fn keep_progress(&self, progress: &proto::Progress) {
+        let line: String = progress.text.chars().filter(|c| !c.is_control()).take(Reason::DETAIL_CHARS_MAX).collect();
+        self.update(|rank| {
+            rank.progress = Some(line).filter(|line| !line.is_empty());
+            rank.download_digest = progress.download_digest.parse().ok();
+        });
     }
 
     pub fn keep_log(&self, record: &GatewayRecord, piece: &proto::LogPiece) -> Result<(), Status> {

@@ -373,7 +373,8 @@ impl Session<'_> {
 
     async fn send_progress(&self) -> Result<(), String> {
         let text = self.progress.borrow().clone();
-        self.send(ToGateway::Progress(proto::Progress { text })).await
+        let download_digest = self.setting.download_digest.get().cloned().unwrap_or_default();
+        self.send(ToGateway::Progress(proto::Progress { text, download_digest })).await
     }
 
     /// Starts to send the latest checkpoint, unless one is in flight. Returns whether the gateway has confirmed it.

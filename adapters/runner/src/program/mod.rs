@@ -83,6 +83,8 @@ struct Setting {
     shared: std::cell::OnceCell<std::sync::Arc<shared::SharedFolder>>,
     arrivals: tokio::sync::Mutex<arrivals::Arrivals>,
     progress: transfers::Progress,
+    /// Set once the downloads are complete.
+    download_digest: std::sync::Arc<std::sync::OnceLock<String>>,
     /// Whether the command was started. Its watcher then handles SIGTERM.
     has_started: Cell<bool>,
     has_chips: Cell<bool>,
@@ -189,6 +191,7 @@ fn setting() -> Result<Setting, String> {
         rank,
         arrivals: Default::default(),
         progress: std::sync::Arc::default(),
+        download_digest: std::sync::Arc::default(),
         has_started: Cell::new(false),
         has_chips: Cell::new(false),
         channel: Default::default(),

@@ -51,6 +51,7 @@ impl Transfer {
     pub fn prepare(setting: &Setting, order: &proto::Order, options: &RunOptions) -> Self {
         let store = Arc::clone(&setting.store);
         let progress = Arc::clone(&setting.progress);
+        let download_digest = Arc::clone(&setting.download_digest);
         let namespace = setting.mounts.clone();
         let shared = setting.shared.get().cloned();
         let (folder, wanted, needed) = (setting.folder().to_owned(), order.clone(), options.clone());
@@ -62,8 +63,8 @@ impl Transfer {
                 .map_err(|error| Reason::new(ReasonCode::StartFailed, error.to_string()))?;
             super::mounts::link(&folder, &mounts, DataMount::of(&wanted)?, namespace.as_ref())?;
             remote::check_uploads(&folder.join("work"), &needed.uploads, settings, progress)?;
-            let restored = adapter_files::checkpoint::restored_folder(&needed);
-            remote::download_except(&folder.join("work"), &needed.downloads, restored, settings, progress)?;
+            let digest = remote::download_for_run(&folder.join("work"), &needed, None, settings, progress)?;
+            download_digest.get_or_init(|| digest.to_string());
             shared.as_deref().map_or(Ok(()), SharedFolder::create)?;
             super::outputs::ending(&folder, &wanted, &needed).record_inputs();
             super::checkpoints::prepare_paths(&folder, &wanted, &needed).map_err(|error| {

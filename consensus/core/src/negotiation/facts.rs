@@ -64,7 +64,7 @@ pub struct TaskFacts {
     /// The stop that the provider of the run under this fence announced, until it is back.
     #[serde(skip_serializing_if = "is_default")]
     pub provider_stop: Option<(Fence, PlannedStop)>,
-    /// The digest that each of its images' names stood for in the first run with that image.
+    /// The digest that each of its images' names stood for in the first run with that image, and that of its URL inputs.
     #[serde(skip_serializing_if = "is_default")]
     pub image_pins: BTreeMap<String, String>,
     /// The bytes that each server needs to restore its latest checkpoint.

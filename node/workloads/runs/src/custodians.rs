@@ -4,12 +4,12 @@
 
 use crate::channel::RunLease;
 use crate::executor::RunExecutor;
-use crate::images::TaggedImage;
+use crate::images::{Subject, Unpinned};
 use crate::job::{Done, Phase};
 use crate::judging::Judging;
 use crate::store_wait::Waiter;
 use adapter_contract::contract::{Adapter, RunInput, RunKey, RunRequest};
-use adapter_contract::job::{RunArchive, RunOptions, RunSecrets};
+use adapter_contract::job::{DOWNLOADS_DIGEST_VARIABLE, RunArchive, RunOptions, RunSecrets};
 use adapter_files::checkpoint::{RESTORED_ASIDE, RESTORED_INPUT};
 use async_trait::async_trait;
 use consensus_base::time::Timestamp;
@@ -93,6 +93,7 @@ pub struct Custodians {
 pub(super) struct BoundInputs {
     secrets: RunSecrets,
     pub image: Option<String>,
+    pub downloads_digest: Option<String>,
     pub restored: Option<Checkpoint>,
     restored_input: Option<RunInput>,
 }
@@ -109,7 +110,7 @@ impl RunExecutor {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         job.phase = Phase::Staging;
         let (lease, spec, stop) = (job.lease.clone(), Arc::clone(&job.spec), job.stop.clone());
-        let image = TaggedImage::of(job, self.backends.image_pins());
+        let unpinned = Unpinned::of(job, self.backends.image_pins());
         let (custodians, store, done) = (self.custodians.clone(), self.fetcher.store().clone(), self.done.clone());
         let adapter = Arc::clone(&job.adapter);
         let judging = Judging::of(job, &self.backends);
@@ -121,7 +122,7 @@ impl RunExecutor {
                 let _ = spawn_blocking(mark).await;
             }
             let waiter = Waiter { key, done: done.clone() };
-            let fetching = BoundInputs::fetch(custodians, &lease, &spec, image, store, adapter.as_ref(), &waiter);
+            let fetching = BoundInputs::fetch(custodians, &lease, &spec, unpinned, store, adapter.as_ref(), &waiter);
             let fetching = lease.trace.scope(fetching);
             if let Some(inputs) = stop.run_until_cancelled(fetching).await {
                 // A worker may have refused the checkpoint.
@@ -145,7 +146,7 @@ impl BoundInputs {
         custodians: Option<Custodians>,
         lease: &RunLease,
         spec: &TaskDocument,
-        image: Option<TaggedImage>,
+        unpinned: Vec<Unpinned>,
         store: ArtifactStore,
         adapter: &dyn Adapter,
         waiter: &Waiter,
@@ -153,8 +154,14 @@ impl BoundInputs {
         let unsupported =
             || Reason::new(ReasonCode::BackendUnsupported, "this region handles no secrets or checkpoints");
         let (custodians, mut inputs) = (custodians.ok_or_else(unsupported)?, Self::default());
-        if let Some(image) = image {
-            inputs.image = image.pinned().await?;
+        for one in unpinned {
+            let digest = one.pinned().await?;
+            match one.subject {
+                Subject::Image(name) => {
+                    inputs.image = digest.map(|digest| adapter_contract::pinned_image(&name, &digest))
+                }
+                Subject::Downloads => inputs.downloads_digest = digest,
+            }
         }
         if needs_secrets(spec) {
             inputs.secrets = custodians.secrets.fetch(lease).await?;
@@ -181,6 +188,7 @@ impl BoundInputs {
     pub fn add_to(&mut self, request: &mut RunRequest, options: &mut RunOptions) {
         options.secrets = std::mem::take(&mut self.secrets);
         request.image = self.image.clone().or(request.image.take());
+        request.env.extend(self.downloads_digest.clone().map(|digest| (DOWNLOADS_DIGEST_VARIABLE.to_owned(), digest)));
         // A backend may give a resumed run priority, so the document must not claim to be one.
         request.env.remove("CAUSEWAY_CHECKPOINT_RESTORED");
         let (Some(input), Some(folder)) = (&self.restored_input, &options.checkpoint) else { return };

@@ -80,7 +80,7 @@ impl RunExecutor {
         }
         job.phase = Phase::Ending;
         let saver = job.saver.take();
-        let pinning = job.pinning.take();
+        let pinning = std::mem::take(&mut job.pinning);
         if job.cancel {
             // A cancellation must not wait for space.
             job.stop.cancel();
@@ -115,7 +115,7 @@ impl RunExecutor {
             end.reason = judging.conclude(failure.clone()).await;
             // A check of the machines may have found another fault.
             let is_unstarted = cause != Cause::Other && end.reason == failure;
-            if let Some(pinning) = pinning {
+            for pinning in pinning {
                 pinning.finish().await;
             }
             // The task stays bound to this run until its end is reported, so its last checkpoint still counts.
@@ -160,7 +160,7 @@ impl RunExecutor {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         job.phase = Phase::Over(state.clone());
         job.saver = None;
-        job.pinning = None;
+        job.pinning.clear();
         if job.release {
             let adapter = Arc::clone(&job.adapter);
             self.jobs.remove(&key);

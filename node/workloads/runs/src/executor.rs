@@ -17,7 +17,7 @@ use crate::backends::Backends;
 use crate::channel::{RunCommand, RunReport, RunReportState};
 use crate::custodians::{Custodians, Saver};
 use crate::events::{BackendEvent, listen_to_all};
-use crate::images::TaggedImage;
+use crate::images::Unpinned;
 use crate::job::{Done, Job, Phase};
 use crate::table::RunTable;
 use adapter_contract::contract::{AdapterError, RunKey, RunState};
@@ -256,11 +256,11 @@ impl RunExecutor {
         if !matches!(job.phase, Phase::Starting | Phase::Running | Phase::Frozen) {
             return;
         }
-        if job.phase == Phase::Starting && job.pinning.is_none() {
-            let image = TaggedImage::of(job, self.backends.image_pins());
-            job.pinning = image.map(|image| image.start_pinning(self.done.clone()));
+        if job.phase == Phase::Starting && job.pinning.is_empty() {
+            let unpinned = Unpinned::of(job, self.backends.image_pins());
+            job.pinning = unpinned.into_iter().map(|one| one.start_pinning(self.done.clone())).collect();
         }
-        if let Some(pinning) = job.pinning.as_ref().filter(|_| state != RunState::Starting) {
+        for pinning in job.pinning.iter().filter(|_| state != RunState::Starting) {
             pinning.note_start();
         }
         if job.saver.is_none() && !matches!(state, RunState::Starting) {

@@ -1,14 +1,16 @@
-//! Gives every rank and every run of a task the same image.
+//! Gives every rank and every run of a task the same image, and the same content of its URL inputs.
 //!
 //! The first run pulls the image by its tag, with its site's mirrors and logins, and its backend reports the digest.
-//! The task keeps that digest, and later runs get it in place of the tag.
+//! The task keeps that digest, and later runs get it in place of the tag. URL inputs have one digest together, which
+//! later runs compare with that of their own downloads.
 
 use crate::channel::RunLease;
 use crate::job::{Done, Job};
 use adapter_contract::contract::{Adapter, RunKey};
-use adapter_contract::{is_image_digest, pinned_image};
+use adapter_contract::is_image_digest;
 use async_trait::async_trait;
 use cpi::reason::{Reason, ReasonCode};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
@@ -33,40 +35,73 @@ pub trait ImagePins: Send + Sync {
     async fn restart(&self, key: RunKey, reason: Reason);
 }
 
-/// The image of a run whose document names no digest.
-pub(super) struct TaggedImage {
+/// The name under which the digest of a task's URL inputs is pinned. No image can have it.
+pub const DOWNLOADS_PIN: &str = "URL inputs";
+
+/// What a run gets by a name whose content may change.
+pub(super) enum Subject {
+    Image(String),
+    Downloads,
+}
+
+impl Subject {
+    fn name(&self) -> &str {
+        match self {
+            Self::Image(name) => name,
+            Self::Downloads => DOWNLOADS_PIN,
+        }
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Image(name) => write!(f, "image {name}"),
+            Self::Downloads => f.write_str("the content of the URL inputs"),
+        }
+    }
+}
+
+/// The image or the URL inputs of a run whose document names no digest for them.
+pub(super) struct Unpinned {
+    pub subject: Subject,
     pins: Arc<dyn ImagePins>,
     lease: RunLease,
     adapter: Arc<dyn Adapter>,
-    name: String,
     ranks: usize,
 }
 
-impl TaggedImage {
-    /// `None` also once the run has got its task's pin.
-    pub fn of(job: &Job, pins: Option<Arc<dyn ImagePins>>) -> Option<Self> {
-        let variant = usize::from(job.lease.variant).checked_sub(1).and_then(|index| job.spec.variants.get(index));
-        let name = variant.and_then(|variant| variant.image.as_ref()).or(job.spec.image.as_ref())?;
-        if name.contains('@') || job.bound.as_ref().is_some_and(|bound| bound.image.is_some()) {
-            return None;
-        }
+impl Unpinned {
+    /// Leaves out what the run has got by its task's pin.
+    pub fn of(job: &Job, pins: Option<Arc<dyn ImagePins>>) -> Vec<Self> {
+        let Some(pins) = pins else { return Vec::new() };
+        let bound = job.bound.as_deref();
 
-        Some(Self {
-            pins: pins?,
+        let variant = usize::from(job.lease.variant).checked_sub(1).and_then(|index| job.spec.variants.get(index));
+        let image = variant.and_then(|variant| variant.image.as_ref()).or(job.spec.image.as_ref());
+        let image = image.filter(|name| !name.contains('@') && bound.is_none_or(|bound| bound.image.is_none()));
+
+        let has_urls = job.spec.job.downloads.iter().any(|download| download.digest.is_none());
+        let has_urls = has_urls && bound.is_none_or(|bound| bound.downloads_digest.is_none());
+
+        let subjects = image.cloned().map(Subject::Image).into_iter().chain(has_urls.then_some(Subject::Downloads));
+        let unpinned = |subject| Self {
+            subject,
+            pins: Arc::clone(&pins),
             lease: job.lease.clone(),
             adapter: Arc::clone(&job.adapter),
-            name: name.clone(),
             ranks: job.spec.ranks as usize,
-        })
+        };
+        subjects.map(unpinned).collect()
     }
 
-    /// The image by its digest, if an earlier run has pinned it.
+    /// The digest, if an earlier run has pinned it.
     pub async fn pinned(&self) -> Result<Option<String>, Reason> {
-        let digest = self.pins.get(&self.lease, &self.name).await?;
-        Ok(digest.filter(|digest| is_image_digest(digest)).map(|digest| pinned_image(&self.name, &digest)))
+        let digest = self.pins.get(&self.lease, self.subject.name()).await?;
+        Ok(digest.filter(|digest| is_image_digest(digest)))
     }
 
-    /// Pins the image of a run that was submitted, in the background.
+    /// Pins it for a run that was submitted, in the background.
     pub fn start_pinning(self, done: UnboundedSender<Done>) -> Pinning {
         let ended = CancellationToken::new();
         let started = ended.child_token();
@@ -75,24 +110,30 @@ impl TaggedImage {
     }
 
     async fn pin(self, started: CancellationToken, ended: CancellationToken, done: UnboundedSender<Done>) {
-        let Self { pins, lease, adapter, name, ranks } = self;
+        let Self { subject, pins, lease, adapter, ranks } = self;
         let mut pinned = None;
 
         for poll in 0..POLLS {
             let is_last = ended.is_cancelled();
-            let mut digests = adapter.image_digests(lease.key).await.unwrap_or_default();
+            let digests = match subject {
+                Subject::Image(_) => adapter.image_digests(lease.key).await,
+                Subject::Downloads => adapter.download_digests(lease.key).await,
+            };
+            let mut digests = digests.unwrap_or_default();
             digests.retain(|digest| is_image_digest(digest));
 
             if let Some(first) = digests.first().filter(|_| pinned.is_none()) {
                 // Only the run that sets the pin is ever restarted, so that this cannot repeat.
-                if !pins.set(&lease, &name, first).await {
+                if !pins.set(&lease, subject.name(), first).await {
                     return;
                 }
-                let _ = done.send(Done::Progress(lease.key, format!("image {name} is pinned to {first}")));
+                if matches!(subject, Subject::Image(_)) {
+                    let _ = done.send(Done::Progress(lease.key, format!("{subject} is pinned to {first}")));
+                }
                 pinned = Some(first.clone());
             }
             if digests.iter().any(|digest| Some(digest) != pinned.as_ref()) {
-                let why = format!("the ranks got different versions of image {name}; all start again with the same");
+                let why = format!("the ranks got different versions of {subject}; all start again with the same");
                 return pins.restart(lease.key, Reason::new(ReasonCode::RunLost, why)).await;
             }
             if is_last || digests.len() >= ranks {
@@ -106,14 +147,14 @@ impl TaggedImage {
             started.cancelled().await;
         }
 
-        if pinned.is_none() && pins.get(&lease, &name).await == Ok(None) {
-            let text = format!("image {name} is not pinned, because pool {} did not find its digest", lease.pool);
+        if pinned.is_none() && pins.get(&lease, subject.name()).await == Ok(None) {
+            let text = format!("{subject} is not pinned, because pool {} did not find its digest", lease.pool);
             let _ = done.send(Done::Progress(lease.key, text));
         }
     }
 }
 
-/// The background task that pins a run's image. Dropping it stops the task.
+/// The background task that pins a run's image or URL inputs. Dropping it stops the task.
 pub(super) struct Pinning {
     started: CancellationToken,
     ended: CancellationToken,

@@ -70,7 +70,7 @@ pub(super) struct Job {
     pub store_wait: Option<crate::store_wait::StoreWait>,
     /// Copies its checkpoints while it runs.
     pub saver: Option<Saver>,
-    pub pinning: Option<crate::images::Pinning>,
+    pub pinning: Vec<crate::images::Pinning>,
     pub activity: crate::activity::Activity,
     pub freezes: crate::judging::Freezes,
     pub stall: crate::stall::StallWatch,
@@ -115,7 +115,7 @@ impl Job {
             manifests: Vec::new(),
             store_wait: None,
             saver: None,
-            pinning: None,
+            pinning: Vec::new(),
             activity: Default::default(),
             freezes: Default::default(),
             stall: Default::default(),

@@ -49,7 +49,7 @@ pub mod usage;
 
 pub use delivery::{StoredCheckpoint, checkpoint_has_work, store_checkpoint};
 pub use executor::{ExecutorParts, ExecutorSettings, PendingLimit, RunExecutor};
-pub use images::ImagePins;
+pub use images::{DOWNLOADS_PIN, ImagePins};
 pub use outage::wait_for_backend;
 pub use table::{RunSnapshot, RunTable};
 

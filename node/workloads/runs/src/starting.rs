@@ -3,7 +3,7 @@
 use crate::channel::{RunLease, RunReportState};
 use crate::custodians::BoundInputs;
 use crate::executor::RunExecutor;
-use crate::images::TaggedImage;
+use crate::images::Unpinned;
 use crate::job::{Done, Job, Phase};
 use crate::judging::Judging;
 use crate::stage;
@@ -112,8 +112,8 @@ impl RunExecutor {
 
     pub(super) fn submit(&mut self, key: RunKey) {
         let Some(job) = self.jobs.get_mut(&key) else { return };
-        let has_tag = TaggedImage::of(job, self.backends.image_pins()).is_some();
-        if job.bound.is_none() && (has_tag || BoundInputs::are_needed(&job.spec)) {
+        let needs_pins = !Unpinned::of(job, self.backends.image_pins()).is_empty();
+        if job.bound.is_none() && (needs_pins || BoundInputs::are_needed(&job.spec)) {
             return self.stage_bound(key);
         }
 

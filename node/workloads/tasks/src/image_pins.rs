@@ -1,4 +1,4 @@
-//! Carries the digest of a task's image between its bound run and its holder, which stores it with the task.
+//! Carries the digest of a task's image or URL inputs between its bound run and its holder, which stores it with the task.
 
 use crate::run_peers::{RunPeers, not_bound};
 use adapter_contract::is_image_digest;
@@ -7,8 +7,8 @@ use consensus_core::negotiation::{Attempt, HostInput, read_document};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use node_mesh::Endpoint;
-use node_runs::ImagePins;
 use node_runs::channel::RunLease;
+use node_runs::{DOWNLOADS_PIN, ImagePins};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 #[derive(Serialize, Deserialize)]
 struct Request {
     run: Attempt,
-    /// As the task's document names it, or the default image of the run's pool.
+    /// As the task's document names it, the default image of the run's pool, or [`DOWNLOADS_PIN`].
     image: String,
     /// The digest to pin. Without one, the request only reads.
     found: Option<String>,
@@ -47,7 +47,8 @@ async fn respond(peers: RunPeers, from: MemberId, request: Request) -> Result<Re
     let is_named = spec.image.as_ref() == Some(&image)
         || spec.variants.iter().any(|variant| variant.image.as_ref() == Some(&image));
     let may_be_default = spec.image.is_none() && image.len() <= NAME_BYTES_MAX;
-    if !(is_named || may_be_default) || !found.as_deref().is_none_or(is_image_digest) {
+    let is_downloads = image == DOWNLOADS_PIN && !spec.job.downloads.is_empty();
+    if !(is_named || may_be_default || is_downloads) || !found.as_deref().is_none_or(is_image_digest) {
         return Err(not_bound());
     }
 
@@ -81,7 +82,10 @@ impl Client {
 impl ImagePins for Client {
     async fn get(&self, lease: &RunLease, image: &str) -> Result<Option<String>, Reason> {
         let reply = tokio::time::timeout(WAIT_MAX, self.call(lease, image, None)).await.map_err(|_| {
-            Reason::new(ReasonCode::PeerUnreachable, "no custodian of the task responded with the digest of its image")
+            Reason::new(
+                ReasonCode::PeerUnreachable,
+                "no custodian of the task responded with the digest of its image or inputs",
+            )
         })?;
         Ok(reply.earlier)
     }

@@ -140,6 +140,10 @@ impl Adapter for Manual {
         gateway.whole_checkpoint(key, after).await
     }
 
+    async fn download_digests(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        Ok(self.gateway_of(&key).map(|gateway| gateway.download_digests(&key)).unwrap_or_default())
+    }
+
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
         Ok(self.gateway_of(&key).and_then(|gateway| gateway.progress(&key)))
     }

@@ -190,6 +190,16 @@ impl Adapter for Workers {
         Ok(futures::future::join_all(calls).await.concat())
     }
 
+    async fn download_digests(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        let mut calls = Vec::new();
+        for worker in self.workers_of(key).await? {
+            if self.reachable(&worker, key).is_ok() {
+                calls.push(async move { worker.adapter.download_digests(key).await.unwrap_or_default() });
+            }
+        }
+        Ok(futures::future::join_all(calls).await.concat())
+    }
+
     async fn usage(&self, key: RunKey) -> Result<Vec<adapter_contract::usage::Sample>, AdapterError> {
         self.required_worker_of(key).await?;
         // Concurrently, because each worker may take seconds to read its chips.

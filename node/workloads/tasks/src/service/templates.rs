@@ -152,6 +152,8 @@ impl TaskService {
     /// Each image that a run of the task has pinned, as `NAME@DIGEST` by its name in the document.
     pub fn pinned_images(&self, id: TaskId) -> BTreeMap<String, String> {
         let mut pins = self.read_model().records().task_facts(id).unwrap_or_default().image_pins.clone();
+        pins.remove(node_runs::DOWNLOADS_PIN);
+
         for (name, pin) in &mut pins {
             *pin = adapter_contract::pinned_image(name, pin);
         }

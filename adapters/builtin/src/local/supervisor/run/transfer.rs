@@ -9,6 +9,7 @@ use crate::local::supervisor::sys;
 use crate::local::{clock, folder};
 use adapter_files::remote::{self, Settings, UploadEvent, UploadingRun};
 use adapter_files::space::Ledger;
+use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::WaitStatus;
@@ -25,6 +26,7 @@ const PROGRESS_CHARS_MAX: usize = 400;
 #[derive(Serialize, Deserialize)]
 enum Report {
     Progress(String),
+    Downloaded(ContentDigest),
     Upload(UploadEvent),
     Failed(Reason),
 }
@@ -126,9 +128,10 @@ impl Supervision<'_> {
             |text: &str| send(reports, &Report::Progress(text.chars().take(PROGRESS_CHARS_MAX).collect()));
         if self.step == Step::Download {
             remote::check_uploads(&inside.work, &options.uploads, &settings, &mut progress)?;
-            let restored = adapter_files::checkpoint::restored_folder(options);
             let claim = claim.map(|claim| claim.relocated(&inside.work));
-            remote::download_with_claim(&inside.work, &options.downloads, restored, claim, &settings, &mut progress)
+            let digest = remote::download_for_run(&inside.work, options, claim, &settings, &mut progress)?;
+            send(reports, &Report::Downloaded(digest));
+            Ok(())
         } else {
             let report = |event| send(reports, &Report::Upload(event));
             remote::upload_of_rank(&inside.work, &options.uploads, self.rank, &settings, &mut progress, &report)
@@ -141,6 +144,14 @@ impl Supervision<'_> {
         while let Some(Ok(count)) = self.reports.as_ref().map(|reports| reports.recv(&mut buffer)) {
             match serde_json::from_slice(&buffer[..count]) {
                 Ok(Report::Progress(text)) => self.set_progress(Some(&text)),
+                Ok(Report::Downloaded(digest)) => {
+                    // Without it, later runs could get other content unnoticed.
+                    if let Err(error) = folder::write_json(&self.folder.0, folder::DOWNLOAD_DIGEST, &digest.to_string())
+                    {
+                        let why = format!("failed to record the digest of the downloads: {error}");
+                        self.cause.get_or_insert(Reason::new(ReasonCode::StartFailed, why));
+                    }
+                }
                 Ok(Report::Upload(event)) => self.upload_events.push(event),
                 Ok(Report::Failed(reason)) if self.cause.is_none() => self.cause = Some(reason),
                 _ => {}
