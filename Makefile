@@ -155,6 +155,7 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh
 	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/packages/host/*.sh) \
 	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh tests/packages/windows/run.sh \
 	$(wildcard scripts/backends/kubelet/*.sh) node/workloads/tasks/src/service/environments/build.sh \
+	node/workloads/tasks/src/service/environments/build/activate.sh \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh scripts/ring.sh scripts/ci/busy.sh scripts/deny.sh scripts/syft.sh
 LINTED_PYTHON := node/workloads/tasks/src/service/environments/build tests/marathon tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/places tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/without-sha.py scripts/bench-environment.py scripts/compare-environments.py tests/counterparts/chat tests/packages/helm adapters/tests/adapters/local_sandbox
 

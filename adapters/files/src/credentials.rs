@@ -1,7 +1,7 @@
 //! Recognises files with keys and logins, which travel neither to a run nor from it unless the user names them.
 //!
-//! `credentials.txt` lists their names. The SDK's `_credentials.py` and the portal's `credentials.ts` use the same list,
-//! and have the same check for a private key.
+//! `credentials.txt` lists their names. The portal's `credentials.ts` uses the same list, and has the same check for a
+//! private key.
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::fs::File;
@@ -27,6 +27,12 @@ static NAMES: LazyLock<Gitignore> = LazyLock::new(|| {
 /// Whether the list has the file `path` as a credential.
 pub(crate) fn is_listed(path: &Path) -> bool {
     NAMES.matched(path, false).is_ignore()
+}
+
+/// Whether the file at `path` is sent only if the user names it. `name` is its path in the folder that is sent.
+pub fn is_credential(path: &Path, name: &Path) -> bool {
+    let is_key = path.metadata().is_ok_and(|meta| meta.is_file() && is_private_key(path, meta.len()));
+    is_key || is_listed(name)
 }
 
 /// Whether the list has the file `path` as a template, a public key or a certificate.
@@ -80,12 +86,6 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(name), content).unwrap();
         is_private_key(&folder.path().join(name), content.len() as u64)
-    }
-
-    #[test]
-    fn the_sdk_has_the_same_list() {
-        let copy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../sdk/python/src/causeway/credentials.txt");
-        assert_eq!(std::fs::read_to_string(copy).unwrap(), include_str!("credentials.txt"));
     }
 
     #[test]

@@ -7,7 +7,7 @@ pub mod cache;
 #[cfg(target_os = "linux")]
 pub mod checkpoint;
 pub mod chunks;
-mod credentials;
+pub mod credentials;
 #[cfg(target_os = "linux")]
 pub mod delivery;
 #[cfg(target_os = "linux")]

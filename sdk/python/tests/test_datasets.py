@@ -1,11 +1,11 @@
-"""What the folder of a dataset includes, on its way up and down."""
+"""What the folder of a dataset includes, on its way up and down. Needs a node, like test_live."""
 
 from pathlib import Path
 
 import pytest
 
+from causeway import Client
 from causeway._checkout import remove_leftovers
-from causeway._inputs import Inputs
 
 
 def write(root: Path, files: dict[str, str]) -> list[Path]:
@@ -28,8 +28,12 @@ def test_a_dataset_has_what_dvc_manages(tmp_path: Path, caplog: pytest.LogCaptur
     }
     write(tmp_path, project)
 
-    assert Inputs(tmp_path, tmp_path, False).dataset("rows", tmp_path / "data")["files"] == 4
-    assert caplog.messages[0].endswith("not sent: 'target'")
+    with Client() as client:
+        dataset = client.put_dataset("managed", tmp_path / "data")
+        client.delete_dataset("managed")
+
+    assert dataset.raw["files"] == 4
+    assert caplog.messages[0].endswith('not sent: "target"')
 
 
 def test_only_unchanged_files_of_the_last_version_are_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

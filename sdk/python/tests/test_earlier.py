@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from causeway import Client
-from causeway._earlier import record_fetched, without_earlier_files
-from causeway._folders import Selection, select
+from causeway._earlier import record_fetched
 
 
 @pytest.fixture(autouse=True)
@@ -27,7 +26,7 @@ def test_a_sweep_starts_fresh_and_has_the_folders_of_the_cli(workdir, tmp_path, 
         client.attach(client.submit({**document, "env": {"lr": "first"}}))
         sweep = client.submit({**document, "sweep": ["lr=0.1,a/b"]})
         written = client.attach(sweep)
-    assert "not sent: 'ckpt/model'" in caplog.text
+    assert 'not sent: "ckpt/model"' in caplog.text
 
     expected = {"0-lr=0.1/ckpt/model": "0.1\n", "1-lr=a_b/ckpt/model": "a/b\n"}
     assert {str(path): path.read_text() for path in written} == expected
@@ -38,10 +37,10 @@ def test_a_sweep_starts_fresh_and_has_the_folders_of_the_cli(workdir, tmp_path, 
 
 def test_only_a_fetched_checkpoint_is_left_out_by_default(workdir, caplog):
     def sent(fresh=None):
-        entries = select(Selection(".", workdir, is_named=False), workdir, set(), False).entries
-        document = {"checkpoint": {"path": "ckpt"}, "outputs": [{"path": "results/"}]}
-        kept = without_earlier_files(workdir, entries, document, fresh)
-        return sorted(entry.path.name for entry in kept if entry.path.is_file())
+        run = r"find ckpt results -type f -printf '%f\n'"
+        document = {"name": "sent", "workdir": workdir, "run": run, "checkpoint": "ckpt", "outputs": ["results/"]}
+        with Client() as client:
+            return sorted(client.logs(client.wait(client.submit(document, fresh=fresh)), stream="stdout").split())
 
     for name in ("ckpt/.gitkeep", "ckpt/step/state", "results/old"):
         Path(name).parent.mkdir(exist_ok=True)
@@ -49,8 +48,8 @@ def test_only_a_fetched_checkpoint_is_left_out_by_default(workdir, caplog):
     everything = [".gitkeep", "old", "state"]
 
     assert sent() == everything
-    assert "starts with the local checkpoint: 'ckpt/step/state'" in caplog.text
-    assert "in its outputs: 'results/old'" in caplog.text
+    assert 'starts with the local checkpoint: "ckpt/step/state"' in caplog.text
+    assert 'in its outputs: "results/old"' in caplog.text
     assert sent(fresh=True) == [".gitkeep", "old"]
 
     record_fetched(Path("ckpt"), [Path("ckpt/step/state")])

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from causeway import ApiError, CausewayError, Client, TaskFailed, WaitTimeout, _chunks
+from causeway import ApiError, CausewayError, Client, TaskFailed, WaitTimeout, _program
 
 
 @pytest.fixture
@@ -207,7 +207,7 @@ def test_only_the_change_in_a_large_file_is_uploaded(client, tmp_path):
 
 def test_an_upload_reuses_the_chunks_of_the_cli(client, tmp_path, monkeypatch):
     program, content, sent = os.environ["CAUSEWAY_CLIENT_PROGRAM"], random.Random(2).randbytes(16 << 20), []
-    monkeypatch.setattr(_chunks, "_client_program", lambda: program)
+    monkeypatch.setattr(_program, "in_wheel", lambda: program)
     (tmp_path / "data").write_bytes(content)
     subprocess.run([program, "run", "--", "true"], cwd=tmp_path, check=True)
 
@@ -219,6 +219,23 @@ def test_an_upload_reuses_the_chunks_of_the_cli(client, tmp_path, monkeypatch):
 
     assert hashlib.sha256(content + b"appended").hexdigest() in client.logs(task)
     assert sum(sent) < 5 << 20
+
+
+def test_without_the_program_only_a_folder_cannot_be_sent(client, tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    (tmp_path / "data").write_text("rows")
+    document = {"name": "alone", "run": "cat data", "inputs": [{"path": "data", "from": tmp_path / "data"}]}
+
+    assert client.logs(client.wait(client.submit(document))) == "rows"
+
+    dataset = client.put_dataset("alone", tmp_path / "data")
+    assert [path.read_text() for path in client.download_dataset(dataset, tmp_path / "back")] == ["rows"]
+    reader = {"name": "reader", "run": "cat d/data", "inputs": [{"path": "d", "from": dataset.source}]}
+    assert client.logs(client.wait(client.submit(reader))) == "rows"
+    client.delete_dataset("alone")
+
+    with pytest.raises(CausewayError, match="on PATH"):
+        client.submit({**document, "workdir": tmp_path})
 
 
 def test_a_volume_keeps_files_between_tasks(client):

@@ -11,6 +11,10 @@ const SETUP: &str = r#"echo "WORD = '$(cat word) $$ $(date +%N)'" > "$(python -c
 const CHECK_ORDER: &str = r#"mkdir -p "$(python -m site --user-site)"
 python -c 'import site, sys; assert sys.path[sys.path.index(site.USER_SITE) - 1].startswith(sys.prefix), sys.path'"#;
 
+/// A script from a cluster, in a login shell whose profile has replaced `PATH`.
+const ACTIVATING: &str = r#"echo PATH=/usr/bin:/bin > ~/.profile
+bash -lec 'source .venv/bin/activate; conda activate lab; python3 -c "import built; print(built.WORD)"; deactivate'"#;
+
 /// Writes a document whose program prints the module's word and `code`.
 fn write(ring: &Ring, word: &str, code: &str, setup: &str) {
     let offline = json!({ "PIP_NO_INDEX": "1", "CONDA_OFFLINE": "true", "UV_PYTHON_DOWNLOADS": "never" });
@@ -40,6 +44,11 @@ async fn an_environment_is_built_again_only_if_its_files_change() {
     write(&ring, "one", "edited", SETUP);
     assert_eq!(run(&ring), first);
 
+    let mut task: Value = serde_json::from_slice(&std::fs::read(ring.folder().join("task.json")).unwrap()).unwrap();
+    task["command"] = json!(["sh", "-ec", ACTIVATING]);
+    std::fs::write(ring.folder().join("task.json"), task.to_string()).unwrap();
+    assert!(ok(&ring, "task run task.json --wait --logs").contains(&first));
+
     write(&ring, "two", "edited", &format!("{SETUP}\n{CHECK_ORDER}\ntouch stray"));
     assert!(run(&ring).starts_with("two "));
 
@@ -59,6 +68,15 @@ async fn an_environment_is_built_again_only_if_its_files_change() {
     let build: Value = serde_json::from_str(&ok(&ring, &format!("task status {failed} -o json"))).unwrap();
     assert!(build["name"].as_str().unwrap().starts_with("env-"), "{build}");
     assert!(build["artifacts"][0].is_null(), "{build}");
+
+    // uv would ignore this table.
+    std::fs::write(ring.folder().join("pyproject.toml"), "[project]\n[tool.pixi.pypi-dependencies]\nsix = '*'")
+        .unwrap();
+    let environment = json!({ "file": "pyproject.toml", "cpu": 1, "memory": "512M", "storage": "200M" });
+    let task = json!({ "name": "pixi", "run": "true", "environment": environment });
+    std::fs::write(ring.folder().join("task.json"), task.to_string()).unwrap();
+    let message = refusal(cli(&ring, "task run task.json --wait --logs"));
+    assert!(message.contains("only pixi reads [tool.pixi.pypi-dependencies]"), "{message}");
 
     // A build ends with the last task that waits for it.
     write(&ring, "two", "edited", "sleep 3600");

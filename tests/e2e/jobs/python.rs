@@ -8,7 +8,9 @@ tools=$(scripts/python.sh)
 "$tools/pip" wheel --quiet --no-deps --no-build-isolation --no-index --wheel-dir "$WORK" sdk/python
 "$tools/pip" install --quiet --no-deps --no-index --target "$WORK/site" "$WORK"/*.whl
 test -e "$WORK/site/causeway/py.typed"
-PYTHONPATH=$WORK/site PYTHONDONTWRITEBYTECODE=1 "$tools/pytest" -q -p no:cacheprovider --basetemp "$WORK/tmp" sdk/python/tests
+mkdir "$WORK/bin"
+ln -s "$CAUSEWAY_CLIENT_PROGRAM" "$WORK/bin/causeway"
+PATH=$WORK/bin:$PATH PYTHONPATH=$WORK/site PYTHONDONTWRITEBYTECODE=1 "$tools/pytest" -q -p no:cacheprovider --basetemp "$WORK/tmp" sdk/python/tests
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,6 @@
 //! What the `local` backend and the runner do alike for a run's command: its variables and its termination.
 
+mod activation;
 pub mod devices;
 pub mod fabric;
 pub mod fullness;

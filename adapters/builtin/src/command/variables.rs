@@ -1,7 +1,7 @@
 //! A command's variables: the run's own, the task's with their paths expanded, and defaults that fit the run's size.
 
 use super::port::Port;
-use super::{devices, fabric};
+use super::{activation, devices, fabric};
 use adapter_contract::contract::RunRequest;
 use adapter_contract::gang::{FIRST_ADDRESS_VARIABLE, RANK_VARIABLE, RANKS_VARIABLE};
 use adapter_machine::Links;
@@ -30,6 +30,10 @@ pub fn reserved(request: &RunRequest) -> [(String, String); 5] {
 /// references in a variable whose name ends in `PATH`. Call this before adding secrets, so that none is copied.
 pub fn add_task<'a>(variables: &mut Variables, env: impl IntoIterator<Item = (&'a String, &'a String)>) {
     let mut env: Vec<_> = env.into_iter().collect();
+    if env.iter().any(|(name, _)| activation::is_environment(name)) {
+        activation::set_base_aside(variables);
+    }
+
     // Other values refer to the folders, and search paths to roots such as `ROCM_PATH`.
     env.sort_by_key(|&(name, value)| {
         (value.contains('$'), !FOLDERS.contains(&name.as_str()), name.ends_with("PATH"), value.contains(':'), name)
@@ -92,6 +96,7 @@ pub fn add_defaults(variables: &mut Variables, command: &[String], port: &Port) 
         variables.entry(name.to_owned()).or_insert_with(|| value.to_string().into_bytes());
     }
     add_gang_defaults(variables);
+    activation::hook_shells(variables);
 }
 
 /// Sets what torchrun needs to find the other ranks, so that it takes no options.
@@ -161,6 +166,21 @@ mod tests {
         for (name, _, expected) in cases {
             assert_eq!(value_of(name), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn an_environment_is_activated_in_every_shell_and_keeps_what_the_site_adds() {
+        let site = [("PWD", "/run"), ("PATH", "/bin"), ("PYTHONPATH", "/site"), ("BASH_ENV", "/lmod")];
+        let mut variables: Variables = site.map(|(name, value)| (name.to_owned(), value.into())).into();
+        let env = [("CAUSEWAY_ENVIRONMENT", "$PWD/e"), ("PATH", "$PWD/e/bin:$PATH"), ("PYTHONPATH", "lib:$PYTHONPATH")];
+        let env: BTreeMap<_, _> = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+
+        add_task(&mut variables, &env);
+        add_defaults(&mut variables, &[], &Port::choose("activation", true));
+
+        let names = ["BASH_ENV", "CAUSEWAY_BASH_ENV", "CAUSEWAY_PATH", "PYTHONPATH", "CAUSEWAY_BASE_PYTHONPATH"];
+        let expected = ["/run/e/bin/causeway-activate.sh", "/lmod", "/run/e/bin:/bin", "lib:/site", "/site"];
+        assert_eq!(names.map(|name| text(&variables, name).unwrap()), expected);
     }
 
     #[test]

@@ -9,7 +9,9 @@ use cpi::dictionary::Dictionary;
 use cpi::filter::{Filter, FilterError};
 use cpi::ids::{ContentDigest, RegionName};
 use cpi::resource::{ChipKind, ChipModel, Quantity, VolumePlace};
-use cpi::task::{Budget, ChipRequest, Durability, Objective, OnPartition, RANKS_MAX, Resources, TaskSpec, VOLUMES_MAX};
+use cpi::task::{
+    Budget, ChipRequest, Durability, Objective, OnPartition, RANKS_MAX, Resources, TaskDocument, TaskSpec, VOLUMES_MAX,
+};
 use cpi::units::ComputeAmount;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
@@ -127,6 +129,23 @@ impl ChipNeed {
         (most < least).then(|| format!(", with {most} GB of chip memory; the chips asked for have {least} GB or more"))
     }
 
+    /// Keeps the models whose codes begin with `vendor`. If there are none, no chip satisfies the result.
+    fn limit_to_vendor(&mut self, vendor: &str, dictionary: &Dictionary) {
+        let mut options = match self {
+            Self::None => return,
+            Self::Milli { model: Some(model), .. } if model.starts_with(vendor) => return,
+            Self::Milli { model: Some(_), .. } => Vec::new(),
+            Self::Milli { model: None, kind, milli } => {
+                let of_kind = dictionary.chips.iter().filter(|chip| kind.is_none_or(|kind| kind == chip.kind));
+                of_kind.map(|chip| (chip.code.code.clone(), *milli)).collect()
+            }
+            Self::AnyOf(options) => std::mem::take(options),
+        };
+
+        options.retain(|(model, _)| model.starts_with(vendor));
+        *self = Self::AnyOf(options);
+    }
+
     /// Thousandths of `chip` that satisfy this; `None` if that chip cannot.
     pub fn milli_on(&self, chip: Option<&ChipModel>) -> Option<u64> {
         match (self, chip) {
@@ -214,6 +233,19 @@ impl Need {
             priority: task.priority,
             on_partition: task.on_partition,
         }
+    }
+
+    /// Like [`Self::of`], with only the chips that the task's environment is built for.
+    pub fn of_document(task: &TaskDocument, dictionary: &Dictionary) -> Self {
+        let mut need = Self::of(task, dictionary);
+        let resolved = task.job.environment.as_ref().and_then(|environment| environment.resolved.as_ref());
+
+        if let Some(vendor) = resolved.and_then(|resolved| resolved.vendor.as_deref()) {
+            for variant in &mut need.variants {
+                variant.chips.limit_to_vendor(vendor, dictionary);
+            }
+        }
+        need
     }
 
     /// Whether runs must stop by themselves on lease expiry and the pool cannot guarantee that.

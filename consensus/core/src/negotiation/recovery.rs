@@ -77,7 +77,7 @@ impl TaskCopy {
             return None;
         }
         let document = if lease.document.is_empty() { Bytes::from_static(NO_DOCUMENT) } else { lease.document.clone() };
-        let need = Need::of(&read_document(&document).ok()?.spec, dictionary);
+        let need = Need::of_document(&read_document(&document).ok()?, dictionary);
         let need = Need { residency: vec![format!("@{provider}")], ..need };
         let submitted = Timestamp((u128::from_be_bytes(task.0) >> 80) as u64);
         let binding = Binding {

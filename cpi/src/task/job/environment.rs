@@ -67,7 +67,7 @@ impl Environment {
     /// The folder of the run's directory to which clients upload the files of the build.
     pub const SOURCES: &str = ".causeway-requirements";
     /// The file in [`Self::SOURCES`] in which a client describes the project: where its code lies among those files,
-    /// and a digest of the parts of the code that decide the installation.
+    /// a digest of the parts of the code that decide the installation, and what its names of branches and files mean.
     pub const LAYOUT: &str = ".causeway-layout.json";
 
     /// The path that an input has in the build, if it lies in [`Self::SOURCES`].
@@ -76,6 +76,15 @@ impl Environment {
             "" => Some("."),
             rest => rest.strip_prefix('/'),
         }
+    }
+
+    /// Whether installers read this variable of a task. The task's other variables must not cause a new build.
+    pub fn is_for_installers(name: &str) -> bool {
+        let proxies = ["http_proxy", "https_proxy", "all_proxy", "no_proxy"];
+
+        ["PIP_", "UV_", "POETRY_", "CONDA_", "MAMBA_"].iter().any(|prefix| name.starts_with(prefix))
+            || ["CONDARC", "MAMBARC"].contains(&name)
+            || proxies.iter().any(|proxy| name.eq_ignore_ascii_case(proxy))
     }
 
     /// The kind of `file`, if its name shows one.
@@ -183,6 +192,9 @@ pub struct ResolvedEnvironment {
     /// The major version of CUDA that its packages need from the driver, if the task has chips.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cuda: Option<u8>,
+    /// The maker of the only chips on which the task may run, as the two letters that begin the codes of its models.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vendor: Option<String>,
     /// The variables that activate it. Its `bin` is added to `PATH` in any case.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, String>,

@@ -1,7 +1,6 @@
 """Uploads a large file in chunks: only those that the project lacks, and from where an earlier upload stopped."""
 
 import hashlib
-import importlib.metadata
 import subprocess
 import time
 import zlib
@@ -14,6 +13,7 @@ from subprocess import DEVNULL, PIPE
 
 import httpx
 
+from . import _program
 from ._http import Connection, Outage
 from .errors import ApiError, CausewayError
 
@@ -50,15 +50,6 @@ def chunks(path: Path) -> Iterator[bytes]:
             length = _cut(data)
             yield data[:length]
             data = data[length:]
-
-
-def _client_program() -> Path | None:
-    """The program that came in the SDK's wheel."""
-    try:
-        files = importlib.metadata.files("causeway-sdk") or []
-    except importlib.metadata.PackageNotFoundError:
-        return None
-    return next((Path(str(file.locate())) for file in files if file.name in ("causeway", "causeway.exe")), None)
 
 
 @dataclass(frozen=True)
@@ -98,7 +89,7 @@ def _read_with(program: Path, path: Path) -> ChunkedFile | None:
 
 def read(path: Path) -> ChunkedFile:
     """Cuts the file as the CLI does, so that each reuses the other's uploads."""
-    if program := _client_program():
+    if program := _program.in_wheel():
         # Another package may have replaced the program, or its folder may forbid execution.
         with suppress(OSError):
             if found := _read_with(program, path):

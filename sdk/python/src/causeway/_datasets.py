@@ -2,7 +2,6 @@
 
 import json
 import os
-import tempfile
 import time
 import warnings
 from collections.abc import Sequence
@@ -58,10 +57,9 @@ class DatasetCalls:
             return Dataset.parse(self._connection.call("PUT", _path(name), json=new | {"from": source}))
 
         self._connection.call("PUT", _path(name), params={"dry_run": True}, json=new)
-        with tempfile.TemporaryDirectory() as scratch:
-            inputs = Inputs(Path(), Path(scratch), follow_links, connection=self._connection)
-            content = inputs.dataset(name, Path(source))
-            inputs.upload(self._connection)
+        with Inputs(self._connection, Path(), follow_links) as inputs:
+            content = inputs.dataset(Path(source))
+            inputs.upload()
         return Dataset.parse(self._connection.call("PUT", _path(name), json=new | content))
 
     def quote_dataset(

@@ -15,6 +15,7 @@ from typing import Any
 import httpx
 
 from ._nodes import LOOPBACK, STANDBY_HEADER, Nodes
+from ._proxy import Transport
 from .errors import ApiError, CausewayError, Unreachable
 from .models import Json
 
@@ -100,11 +101,9 @@ class Connection:
         self.http = httpx.Client(
             base_url=url,
             headers=headers,
-            verify=ssl.create_default_context(cafile=self.ca_file),
+            transport=Transport(ssl.create_default_context(cafile=self.ca_file)),
             timeout=httpx.Timeout(120, connect=10),
-            # Each forwarded connection holds one.
-            limits=httpx.Limits(max_connections=None, max_keepalive_connections=20),
-            trust_env=url.host not in LOOPBACK,
+            trust_env=False,
         )
 
     @contextmanager

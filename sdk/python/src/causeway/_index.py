@@ -25,29 +25,12 @@ def folder_digest(folder: Path) -> str:
     return digest_of(os.fsencode(folder.resolve()))
 
 
-def _header(key: bytes, value: bytes | bytearray) -> bytes:
-    rest = b" %b=%b\n" % (key, bytes(value))
-    info = tarfile.TarInfo(ENTRY_NAME)
-    # The length of a pax record includes its own digits.
-    info.type, info.size = tarfile.XGLTYPE, len(rest) + len(str(len(rest) + len(str(len(rest)))))
-    return info.tobuf(tarfile.GNU_FORMAT) + b"%d%b" % (info.size, rest) + bytes(-info.size % 512)
-
-
 @dataclass
 class FileIndex:
     """`items` maps a path in the run's folder to its time in nanoseconds and its digest, which is `-` for a folder."""
 
     source: str = "-"
     items: dict[str, tuple[int, str]] = field(default_factory=dict)
-
-    def to_bytes(self) -> bytes:
-        headers, value = [_header(SOURCE_KEY, self.source.encode())], bytearray()
-        for path, (time, digest) in self.items.items():
-            value += b"%d %d %b %b\0" % (time // 10**9, time % 10**9, digest.encode(), os.fsencode(path))
-            if len(value) >= HEADER_BYTES:
-                headers.append(_header(FILES_KEY, value))
-                value.clear()
-        return b"".join([*headers, _header(FILES_KEY, value), bytes(1024)])
 
     @classmethod
     def read(cls, chunks: Iterable[bytes]) -> Self | None:

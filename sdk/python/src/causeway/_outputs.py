@@ -13,9 +13,8 @@ from pathlib import Path, PurePosixPath
 from typing import IO
 
 from . import _portable
-from ._folders import is_safe_link
 from ._merge import Merge
-from ._portable import Names, is_link
+from ._portable import Names, is_link, is_safe_link
 from .errors import CausewayError
 from .models import Artifact
 

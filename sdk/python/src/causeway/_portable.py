@@ -37,6 +37,13 @@ def is_link(path: Path) -> bool:
     return path.is_symlink() or getattr(path.lstat(), "st_reparse_tag", 0) == MOUNT_POINT_TAG
 
 
+def is_safe_link(target: str, depth: int) -> bool:
+    """Allows `..` only at the start, where it climbs real folders, so that no chain of links can leave."""
+    parts = PurePosixPath(target).parts
+    climbs = parts.count("..")
+    return not target.startswith("/") and ".." not in parts[climbs:] and climbs <= depth
+
+
 def mode_of(path: Path, status: os.stat_result) -> int:
     """The permission bits to send. Windows has none, so scripts with a #! line and Linux programs are executable."""
     if not IS_WINDOWS:

@@ -1,7 +1,6 @@
 """A project's services."""
 
 import os
-import tempfile
 import time
 import warnings
 from collections.abc import Callable, Iterator, Mapping
@@ -62,12 +61,11 @@ class Services:
     def _resolved(self, document: Any, follow_links: bool, *, upload: bool) -> Json:
         text, base = self._read(document)
         parsed = self._connection.call("POST", "/v1/services:parse", json={"text": text})
-        with tempfile.TemporaryDirectory() as scratch:
-            inputs = Inputs(base, Path(scratch), follow_links, connection=self._connection)
+        with Inputs(self._connection, base, follow_links) as inputs:
             task = inputs.resolve(parsed["document"])
             if upload and inputs.has_uploads():
                 check_residency(self._connection, task)
-                inputs.upload(self._connection)
+                inputs.upload()
         return task | {"service": parsed["service"]}
 
     def get(self, name: str) -> Service:

@@ -2,7 +2,6 @@
 
 import json
 import os
-import tempfile
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -149,12 +148,11 @@ class Workspaces:
         if not parsed.get("document"):
             raise ApiError(422, {"code": "invalid", "reason": "invalid_task", "detail": parsed["errors"][0]["message"]})
 
-        with tempfile.TemporaryDirectory() as scratch:
-            inputs = Inputs(Path(), Path(scratch), follow_links, connection=self._connection)
+        with Inputs(self._connection, Path(), follow_links) as inputs:
             resolved = inputs.resolve(parsed["document"])
             if inputs.has_uploads():
                 check_residency(self._connection, resolved)
-                inputs.upload(self._connection)
+                inputs.upload()
         return _given({**document, **{field: resolved.get(field) for field in LOCAL}})
 
     def _running(self, workspace: Workspace, timeout: float | None) -> Workspace:

@@ -5,10 +5,8 @@ import json
 import logging
 import math
 import os
-import re
 import shutil
 import subprocess
-import tempfile
 import time
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
@@ -23,6 +21,7 @@ from ._chips import Chips
 from ._chunks import CHUNKED_BYTES_MIN
 from ._datasets import DatasetCalls, warn_of_unpurged
 from ._extension import Extension
+from ._git import git_commit
 from ._http import Connection, Outage
 from ._inputs import Inputs
 from ._login import forget_login, new_token, save_login
@@ -32,7 +31,6 @@ from ._outputs import save
 from ._places import PlaceCalls
 from ._portable import Names
 from ._quotes import Confirm, check_residency, is_outdated, quote_parameter, request_quote, start_quoted
-from ._rules import git_commit
 from ._services import Services
 from ._spending import Approvals, Estimate, Quote, estimate, up_to_parameter
 from ._streams import Forward, execute
@@ -78,8 +76,8 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
     the call raises `QuoteDeclined` unless it returns true.
     """
 
-    # The names of files that no `workdir` sends.
-    _unsent: re.Pattern[str] | None = None
+    # Whether a `workdir` is sent without the files that submitit keeps for each job.
+    _skips_job_files = False
 
     def __init__(
         self,
@@ -144,7 +142,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         """Asks the regions for offers. Nothing is uploaded or submitted."""
         with self._prepared(document, follow_links, fresh, None) as (resolved, inputs):
             plan = Plan.parse(self._connection.call("POST", "/v1/plans", json=resolved))
-            return replace(plan, _file_index=inputs.index_bytes)
+            return replace(plan, _file_index=inputs.index)
 
     def estimate(self, document: Document, *, follow_links: bool = False, fresh: bool | None = None) -> Estimate:
         """Returns the most that a task or a whole array costs. Nothing is uploaded or submitted."""
@@ -191,7 +189,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             quoted = None if has_terms else request_quote(call, "/v1/tasks:quote", resolved, confirm, query)
             if quoted is None and inputs.has_uploads():
                 check_residency(self._connection, resolved)
-            inputs.upload(self._connection)
+            inputs.upload()
 
         headers = {"Idempotency-Key": idempotency_key or uuid.uuid4().hex}
         if commit := git_commit(inputs.code_folder):
@@ -617,9 +615,9 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             place = "" if isinstance(document, Mapping) else f"{document}: line {error.get('line')}: "
             message = error["message"].removeprefix(f"line {error.get('line')}: ")
             raise ApiError(422, {"code": "invalid", "reason": "invalid_task", "detail": place + message})
-        with tempfile.TemporaryDirectory() as scratch:
-            inputs = Inputs(base, Path(scratch), follow_links, fresh, self._unsent, connection=self._connection)
-            yield inputs.resolve(parsed["document"], plan._file_index if plan else b""), inputs
+        with Inputs(self._connection, base, follow_links) as inputs:
+            index = plan._file_index if plan else ""
+            yield inputs.resolve(parsed["document"], index, fresh, self._skips_job_files), inputs
 
 
 def _new_booking(name: str, offer: BookingOffer) -> Json:

@@ -155,7 +155,7 @@ class Plan:
     offers: list[Offer]
     refusals: list[Refusal]
     raw: Json = field(repr=False)
-    _file_index: bytes = field(default=b"", repr=False, compare=False, kw_only=True)
+    _file_index: str = field(default="", repr=False, compare=False, kw_only=True)
 
     @property
     def purchase(self) -> Purchase:

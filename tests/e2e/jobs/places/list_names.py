@@ -9,7 +9,7 @@ from pathlib import Path
 
 import httpx
 
-from causeway import Client, _chunks
+from causeway import Client, _program
 
 URL, TOKEN = os.environ["URL"], os.environ["API_KEY"]
 http = httpx.Client(base_url=URL, headers={"Authorization": f"Bearer {TOKEN}"}, timeout=180, trust_env=False)
@@ -79,7 +79,7 @@ def refused_upload(path, digest):
 
 
 def sdk_round_trip(dataset, source, target):
-    _chunks._client_program = lambda: Path(os.environ["CLIENT"])
+    _program.in_wheel = lambda: Path(os.environ["CLIENT"])
     client = Client(URL, TOKEN)
 
     def large_names(name):

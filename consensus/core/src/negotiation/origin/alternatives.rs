@@ -16,7 +16,7 @@ impl Origin {
     pub(in crate::negotiation) fn sees_other_pool(&self, now: Now, lease: &LeaseRecord) -> bool {
         let Ok(task) = read_document(&lease.document) else { return false };
         let Ok(wishes) = Preferences::of(&task) else { return false };
-        let need = Need::of(&task, self.directory.dictionary());
+        let need = Need::of_document(&task, self.directory.dictionary());
         let scores = pin_of(&task).unwrap_or(Scores::NotAsked);
 
         let request = RankingRequest {

@@ -142,6 +142,9 @@ pub enum TaskCommand {
     /// Prints the JSON Schema of task documents, for editors and other programs. Works without a node.
     #[command(after_help = "Example:\n  causeway task schema > task.schema.json")]
     Schema,
+    /// Reads and uploads local folders for the Python SDK.
+    #[command(hide = true)]
+    SendForSdk,
     /// Compares two task documents field by field, ignoring format and order. Exit code 1 if they differ.
     #[command(after_help = "Example:\n  causeway task diff before.yaml task.json")]
     Diff {
@@ -282,6 +285,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
     let output = &context.output;
     match command {
         TaskCommand::Validate { file } => document::validate(&file, context).await?,
+        TaskCommand::SendForSdk => return files::serve_sdk(context).await,
         TaskCommand::Import(arguments) => {
             crate::active_dictionary::load(context).await;
             return import::import(output, arguments);

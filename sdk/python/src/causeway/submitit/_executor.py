@@ -3,7 +3,6 @@
 import copy
 import math
 import os
-import re
 import shutil
 import site
 import sys
@@ -42,8 +41,6 @@ GRACE_PERIOD = "90s"
 
 ATTEMPTS_MAX = 20
 BUNDLE = f"{FOLDER}/run.zip"
-# The files in the folder of any executor, which is usually inside the `workdir` and grows with each job.
-JOB_FILES = re.compile(r"[0-9A-Z]+(_\d+)?_(submitted\.pkl|\d+_(result\.pkl|log\.out|log\.err))")
 
 
 class CausewayExecutor(submitit.Executor):
@@ -166,7 +163,8 @@ class CausewayExecutor(submitit.Executor):
     def _submit(self, document: Json) -> Task:
         try:
             client = copy.copy(self._client) if self._client else Client()
-            client._unsent = JOB_FILES
+            # The folder of any executor is usually inside the `workdir`, and grows with each job.
+            client._skips_job_files = True
             try:
                 return client.submit(document)
             finally:

@@ -11,3 +11,8 @@ for causeway_script in /etc/profile.d/*.sh; do
   if [ -r "$causeway_script" ]; then . "$causeway_script"; fi
 done
 unset causeway_script
+
+# bash gets the activation from its variables.
+if [ -z "${BASH_VERSION-}" ] && [ -r "${CAUSEWAY_ENVIRONMENT-}/bin/causeway-activate.sh" ]; then
+  . "$CAUSEWAY_ENVIRONMENT/bin/causeway-activate.sh"
+fi

@@ -102,7 +102,7 @@ pub(crate) async fn prepare_folder(
 }
 
 /// The parts of a dataset, before their upload.
-pub(crate) struct PreparedFolder(Inputs);
+pub(crate) struct PreparedFolder(pub(super) Inputs);
 
 impl PreparedFolder {
     pub async fn upload(self, client: &Client, output: &Output) -> Result<(), CliError> {

@@ -1,11 +1,14 @@
 //! Turns the local files of a document's `environment` into inputs, with the files that they refer to.
 
-use super::project::{ProjectFiles, normalised, text_of};
+use super::commits;
+use super::project::{ProjectFiles, normalised, relative, text_of};
 use crate::exit::CliError;
+use adapter_files::credentials::is_credential;
 use adapter_files::folder::{EntryKind, Selection, list};
 use cpi::task::InputFile;
 use cpi::task::job::{Environment, EnvironmentFile, TaskDocument};
-use std::collections::BTreeSet;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The files that `run` points out, the most specific first.
@@ -20,7 +23,7 @@ pub(crate) fn usual_file(folder: &Path) -> Option<&'static str> {
 
 /// Adds an input below [`Environment::SOURCES`] for each local file, and makes the environment name those inputs.
 /// `locate` finds a path of the document on this machine. Returns the contents of [`Environment::LAYOUT`], if the
-/// environment installs a project.
+/// build needs one.
 pub(super) fn add_inputs(
     spec: &mut TaskDocument,
     follows_links: bool,
@@ -52,10 +55,7 @@ pub(super) fn add_inputs(
 
         let workdir = job.workdir.as_deref().map(absolute).transpose()?;
         let code = workdir.as_ref().map(|it| code_in(it, &current, &replaced, follows_links)).unwrap_or_default();
-        let files = ProjectFiles::find(&path, kind == Some(EnvironmentFile::Project), &current, workdir, code);
-
-        paths.extend(files.sent.iter().cloned());
-        found = Some(files);
+        found = Some(ProjectFiles::find(&path, kind == Some(EnvironmentFile::Project), &current, workdir, code));
         names.push((name, path));
     }
 
@@ -80,9 +80,42 @@ pub(super) fn add_inputs(
         job.folders.retain(|folder| !is_stale(&folder.path));
     }
 
+    // The files of an uploaded environment were found when it was sent.
+    let is_new = found.is_some() || (kind.is_none() && kept.is_empty());
+    let mut found = found.unwrap_or_else(|| ProjectFiles::without_file(&current));
+    let mut named = BTreeMap::new();
+    if is_new {
+        let of_task = spec.env.iter().filter(|(name, _)| Environment::is_for_installers(name));
+        named = paths_in_variables(of_task.chain(&environment.env), &current);
+        named.values().for_each(|path| found.add_variable_path(path));
+        found.references.extend(commits::references_in(&environment.packages.join("\n")));
+    }
+
+    let is_named = |path: &PathBuf| paths.iter().any(|named| path.starts_with(named));
+    if let Some(path) = found.sent.iter().find(|path| !is_named(path) && path.is_file() && is_withheld(path, &current))
+    {
+        return Err(CliError::Usage {
+            message: format!("environment: the installer reads {}, but credentials are not sent", path.display()),
+            hint: Some("pass the login as a secret, or name the file in `environment.inputs`".to_owned()),
+        });
+    }
+    paths.extend(found.sent.iter().cloned());
+
     let mut spanned = paths.clone();
-    spanned.extend(found.iter().flat_map(ProjectFiles::folders));
+    spanned.extend(found.folders());
     let root = common_folder(&current, &spanned);
+
+    let mut layout = found.layout(&root);
+    if is_new && root != current && current.starts_with(&root) {
+        layout["current"] = json!(relative(&root, &current));
+    }
+    if !named.is_empty() {
+        let places: BTreeMap<_, _> = named.iter().map(|(word, path)| (word, relative(&root, path))).collect();
+        layout["paths"] = json!(places);
+    }
+    if !found.references.is_empty() {
+        layout["commits"] = json!(commits::resolve(found.references));
+    }
 
     for (name, path) in names {
         *name = run_path(&root, &path);
@@ -93,7 +126,38 @@ pub(super) fn add_inputs(
         spec.inputs.retain(|input| input.path != path);
         spec.inputs.push(InputFile { path, from, digest: None, size_bytes: None, executable: false });
     }
-    Ok(found.and_then(|files| files.layout(&root)))
+
+    if layout.is_null() {
+        return Ok(None);
+    }
+    spec.inputs.retain(|input| Environment::source_path(&input.path) != Some(Environment::LAYOUT));
+    Ok(Some(layout.to_string().into_bytes()))
+}
+
+/// The local files, and the folders of packages, that words of the build's variables name. An absolute path is the
+/// server's.
+fn paths_in_variables<'a>(
+    variables: impl Iterator<Item = (&'a String, &'a String)>,
+    current: &Path,
+) -> BTreeMap<String, PathBuf> {
+    let mut found = BTreeMap::new();
+
+    for (name, value) in variables.filter(|(name, _)| Environment::is_for_installers(name) || *name == "NETRC") {
+        for word in value.split([' ', ',']).map(|word| word.strip_prefix("$PWD/").unwrap_or(word)) {
+            let path = normalised(&current.join(word));
+            let is_present = path.is_file() || (path.is_dir() && name.ends_with("FIND_LINKS"));
+
+            if is_present && !word.is_empty() && !Path::new(word).has_root() {
+                found.insert(word.to_owned(), path);
+            }
+        }
+    }
+    found
+}
+
+/// The folders above the document's do not make a file a credential.
+fn is_withheld(path: &Path, current: &Path) -> bool {
+    is_credential(path, path.strip_prefix(current).unwrap_or(path))
 }
 
 /// The files that the `workdir` sends. If it cannot be listed, reading it reports that.
@@ -125,6 +189,10 @@ mod tests {
 
     /// The paths in the build, and the layout, for a document in the folder `job`.
     fn sent(files: &[(&str, &str)], fields: &str) -> (Vec<String>, Value) {
+        try_to_send(files, fields).unwrap()
+    }
+
+    fn try_to_send(files: &[(&str, &str)], fields: &str) -> Result<(Vec<String>, Value), CliError> {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in files {
             std::fs::create_dir_all(dir.path().join(name).parent().unwrap()).unwrap();
@@ -132,10 +200,34 @@ mod tests {
         }
 
         let mut task = parse_task(format!("name: t\nrun: x\n{fields}").as_bytes(), Format::Yaml).unwrap();
-        let layout = add_inputs(&mut task, false, |name| dir.path().join("job").join(name)).unwrap();
+        let layout = add_inputs(&mut task, false, |name| dir.path().join("job").join(name))?;
 
         let paths = task.inputs.iter().map(|input| Environment::source_path(&input.path).unwrap().to_owned());
-        (paths.collect(), layout.map_or(Value::Null, |bytes| serde_json::from_slice(&bytes).unwrap()))
+        Ok((paths.collect(), layout.map_or(Value::Null, |bytes| serde_json::from_slice(&bytes).unwrap())))
+    }
+
+    #[test]
+    fn the_installer_gets_the_settings_above_its_file_and_those_that_variables_name() {
+        let files = [
+            ("job/envs/gpu/a.txt", "six"),
+            ("job/envs/pyproject.toml", "[tool.uv.pip]\nfind-links = [\n'wheels',\n]"),
+            ("job/envs/wheels/a.whl", ""),
+            ("job/pyproject.toml", "[tool.ruff]"),
+            ("job/uv.toml", ""),
+            ("job/pip.conf", "[install]\nconstraint = pins.txt"),
+            ("job/pins.txt", ""),
+            ("job/.netrc", ""),
+            ("uv.toml", ""),
+        ];
+
+        let (paths, layout) = sent(&files, "environment: envs/gpu/a.txt\nenv: { PIP_CONFIG_FILE: ./pip.conf }");
+        assert_eq!(paths, ["envs/gpu/a.txt", "envs/pyproject.toml", "envs/wheels", "pins.txt", "pip.conf", "uv.toml"]);
+        assert_eq!(layout, json!({ "paths": { "./pip.conf": "pip.conf" } }));
+
+        let with_login = "environment: { file: envs/gpu/a.txt, env: { NETRC: .netrc }";
+        let error = try_to_send(&files, &format!("{with_login} }}")).unwrap_err();
+        assert!(error.to_string().contains(".netrc, but credentials are not sent"), "{error}");
+        assert!(sent(&files, &format!("{with_login}, inputs: [.netrc] }}")).0.contains(&".netrc".to_owned()));
     }
 
     #[test]

@@ -46,7 +46,7 @@ const LARGE_FILE_BYTES: u64 = 100 << 20;
 pub(crate) struct LinkArgs {
     /// Send the targets of links that leave the workdir or an input folder.
     #[arg(long)]
-    follow_links: bool,
+    pub(super) follow_links: bool,
 }
 
 /// A folder or pattern to send.
@@ -85,12 +85,27 @@ pub(crate) fn read_inputs(
     saved: SavedState,
     output: &Output,
 ) -> Result<Inputs, CliError> {
-    spec.expand_local_sources().map_err(CliError::usage)?;
     let is_stored = Path::new(document).is_file() && !is_descriptor(document);
     let base = Path::new(document).parent().filter(|_| is_stored).unwrap_or(Path::new("")).to_owned();
-    let bar = progress(output, None, "reading");
-    let (is_stdin_used, pipes, inputs) = (is_stdin(document), BTreeMap::new(), Inputs::default());
     let earlier = EarlierFiles::of(spec, saved);
+
+    read_inputs_in(spec, base, is_stdin(document), links, earlier, output)
+}
+
+/// Like [`read_inputs`], for paths that are relative to the folder `base`.
+pub(super) fn read_inputs_in(
+    spec: &mut TaskDocument,
+    base: PathBuf,
+    is_stdin_used: bool,
+    links: LinkArgs,
+    earlier: EarlierFiles,
+    output: &Output,
+) -> Result<Inputs, CliError> {
+    spec.expand_local_sources().map_err(CliError::usage)?;
+
+    let bar = progress(output, None, "reading");
+    let pipes = BTreeMap::new();
+    let inputs = Inputs::default();
     let index = FileIndex::default();
     let arguments = paths_in_command(spec);
     let mut reader = Reader { output, base, is_stdin_used, pipes, bar, inputs, index, links, earlier, arguments };

@@ -2,18 +2,21 @@
 //!
 //! The build gets the task's code and runs the real installer, so nothing here has to understand a format. It only has to
 //! find what belongs in the build's key, and what the `workdir` lacks. So any word of a project's files counts that is
-//! the path of a list of packages, of a package or of another project. The SDK's `_project.py` has the same rules.
+//! the path of a list of packages, of a package or of another project.
 
+use super::commits::{GitReference, references_in};
 use adapter_files::folder::{Content, Part, SourceFile};
 use cpi::ids::ContentDigest;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 use std::process::{Command, Stdio};
 
 const METADATA: [&str; 3] = ["pyproject.toml", "setup.py", "setup.cfg"];
-const SETTINGS: [&str; 3] = ["uv.toml", "poetry.toml", ".condarc"];
+const SETTINGS: [&str; 4] = ["uv.toml", "poetry.toml", ".condarc", ".mambarc"];
 const LOCKS: [&str; 2] = ["uv.lock", "poetry.lock"];
+/// The starts of the keys of uv's and pip's settings that name local paths.
+const PATH_SETTINGS: [&str; 4] = ["find-links", "constraint", "override", "requirement"];
 const BUILD_FILES: [&str; 6] =
     ["hatch_build.py", "build.py", "CMakeLists.txt", "meson.build", "Cargo.toml", "Cargo.lock"];
 
@@ -37,6 +40,8 @@ pub(super) struct ProjectFiles {
     deciding: BTreeSet<PathBuf>,
     projects: BTreeSet<PathBuf>,
     scanned: BTreeSet<PathBuf>,
+    /// The Git dependencies that no lock fixes.
+    pub references: BTreeSet<GitReference>,
     /// The latest tag of a project that takes its version from Git.
     tag: Option<String>,
 
@@ -54,7 +59,7 @@ impl ProjectFiles {
         let folder = file.parent().unwrap_or(file);
 
         found.add_list(file);
-        found.sent.extend(existing(folder, &SETTINGS));
+        found.add_settings_from(folder);
         if !is_own {
             return found;
         }
@@ -69,7 +74,67 @@ impl ProjectFiles {
             found.sent.extend(existing(project, &SETTINGS));
             existing(project, &LOCKS).iter().for_each(|lock| found.add_list(lock));
         }
+
+        if found.sent.iter().any(|path| LOCKS.contains(&name_of(path).as_str())) {
+            found.references.clear();
+        }
         found
+    }
+
+    /// Adds the installers' settings in `folder` and above it, up to the document's folder or the `workdir`.
+    fn add_settings_from(&mut self, folder: &Path) {
+        let tops = [Some(self.current.clone()), self.workdir.clone()];
+        let is_inside = |above: &&Path| *above == folder || tops.iter().flatten().any(|top| above.starts_with(top));
+
+        for above in folder.ancestors().take_while(is_inside) {
+            existing(above, &SETTINGS).iter().for_each(|file| self.add_settings(file));
+
+            let project = above.join(METADATA[0]);
+            if text_of(&project).contains("[tool.uv") {
+                self.add_settings(&project);
+            }
+        }
+    }
+
+    /// Adds a file of settings, with the lists and the folders of packages that it names.
+    pub fn add_settings(&mut self, file: &Path) {
+        self.sent.insert(file.to_owned());
+
+        let text = text_of(file);
+        let bases = [file.parent().unwrap_or(file).to_owned(), self.current.clone()];
+        let mut key = "";
+        for line in text.lines().map(|line| line.split('#').next().unwrap_or_default()) {
+            // A value may continue on further lines.
+            key = line.split_once('=').map_or(key, |(key, _)| key.trim());
+            if !PATH_SETTINGS.iter().any(|setting| key.starts_with(setting)) {
+                continue;
+            }
+
+            let words = words_of(line).into_iter().filter(|word| *word != key);
+            for path in words.flat_map(|word| bases.iter().map(move |base| normalised(&base.join(word)))) {
+                if path.is_file() {
+                    self.add_named_file(&path, line);
+                } else if path.is_dir() && key == PATH_SETTINGS[0] {
+                    self.add_named_folder(&path, key, false);
+                }
+            }
+        }
+    }
+
+    /// Adds a file or a folder of packages that an installer's variable names.
+    pub fn add_variable_path(&mut self, path: &Path) {
+        if path.is_dir() {
+            self.add_named_folder(path, PATH_SETTINGS[0], false);
+        } else if ends_with(&name_of(path), &LISTS) {
+            self.add_list(path);
+        } else {
+            self.add_settings(path);
+        }
+    }
+
+    /// The search for an environment without a file.
+    pub fn without_file(current: &Path) -> Self {
+        Self { file: current.to_owned(), current: current.to_owned(), ..Self::default() }
     }
 
     /// The folders that the build's folder must include, besides what is sent.
@@ -77,21 +142,20 @@ impl ProjectFiles {
         self.projects.iter().chain(self.related_workdir()).cloned().collect()
     }
 
-    /// The file that describes the projects to a build whose folder stands for `root`. `None` if there are none.
-    pub fn layout(&self, root: &Path) -> Option<Vec<u8>> {
+    /// Describes the projects to a build whose folder stands for `root`. Null if there are none.
+    pub fn layout(&self, root: &Path) -> Value {
         if self.projects.is_empty() {
-            return None;
+            return Value::Null;
         }
 
         let lines: BTreeSet<String> =
             self.deciding.iter().map(|path| format!("{} {}\n", relative(root, path), digest_of(path))).collect();
-        let layout = json!({
+        json!({
             "code": ContentDigest::of(String::from_iter(lines).as_bytes()),
             "current": relative(root, &self.current),
             "tag": self.tag,
             "workdir": self.related_workdir().map(|workdir| relative(root, workdir)),
-        });
-        Some(layout.to_string().into_bytes())
+        })
     }
 
     /// The `workdir`, if it holds a project or a part of one.
@@ -166,6 +230,10 @@ impl ProjectFiles {
         }
 
         let text = text_of(file);
+        if !LOCKS.contains(&name.as_str()) {
+            self.references.extend(references_in(&text));
+        }
+
         let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
         let lines: BTreeSet<&str> = lines.filter(|line| !line.contains("sha256:")).collect();
 
@@ -255,7 +323,7 @@ fn ends_with(text: &str, ends: &[&str]) -> bool {
 }
 
 /// With `/` between names. `.` for `root` itself, and for a path outside it.
-fn relative(root: &Path, path: &Path) -> String {
+pub(super) fn relative(root: &Path, path: &Path) -> String {
     let inner = path.strip_prefix(root).unwrap_or(Path::new(""));
     let names: Vec<_> = inner.iter().map(|name| name.to_string_lossy()).collect();
     if names.is_empty() { ".".to_owned() } else { names.join("/") }

@@ -5,6 +5,7 @@
 use super::some_of;
 use adapter_files::folder::{Entry, EntryKind, Listing};
 use cpi::task::TaskDocument;
+use serde::Deserialize;
 use std::path::{Path, PathBuf};
 
 /// What happens to the files that the `workdir` has where the task saves its checkpoint.
@@ -16,11 +17,24 @@ pub(crate) enum SavedState {
     LeaveOut,
 }
 
+/// How the SDK's options select among such files.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct SdkRules {
+    /// The places of the checkpoint whose files are not sent.
+    left_out: Vec<PathBuf>,
+    /// The user has asked for all files, and needs no warning.
+    sends_all: bool,
+    /// Leaves out the files that submitit keeps for each job.
+    skips_job_files: bool,
+}
+
 /// The places to which a task writes.
 pub(super) struct EarlierFiles {
     checkpoints: Vec<PathBuf>,
     outputs: Vec<PathBuf>,
     saved: SavedState,
+    sdk: Option<SdkRules>,
 }
 
 impl EarlierFiles {
@@ -33,12 +47,25 @@ impl EarlierFiles {
             checkpoints: checkpoints.map(PathBuf::from).collect(),
             outputs: outputs.map(PathBuf::from).collect(),
             saved,
+            sdk: None,
         }
+    }
+
+    pub fn for_sdk(task: &TaskDocument, rules: SdkRules) -> Self {
+        Self { sdk: Some(rules), ..Self::of(task, SavedState::Send) }
     }
 
     /// Removes the entries that are not to be sent, and returns the warnings for the user.
     pub fn apply(&self, listing: &mut Listing) -> Vec<String> {
         let mut warnings = Vec::new();
+        let sdk = self.sdk.as_ref();
+
+        if sdk.is_some_and(|rules| rules.skips_job_files) {
+            listing.retain(|entry| !is_job_file(&entry.path.file_name().unwrap_or_default().to_string_lossy()));
+        }
+        if sdk.is_some_and(|rules| rules.sends_all) {
+            return warnings;
+        }
 
         for place in &self.checkpoints {
             let is_saved = |entry: &Entry| entry.path.starts_with(place) && !is_placeholder(entry, place);
@@ -48,15 +75,20 @@ impl EarlierFiles {
             }
 
             let files = some_of(&files);
+            let is_left_out = self.saved == SavedState::LeaveOut || sdk.is_some_and(|it| it.left_out.contains(place));
             let place = place.display();
-            if self.saved == SavedState::LeaveOut {
+            let remedy = match (is_left_out, sdk) {
+                (true, None) => format!("to start from it, add --input {place}"),
+                (true, Some(_)) => "to start from it, pass fresh=False or name it as an input".to_owned(),
+                (false, None) => format!("to start fresh, list {place} in .causewayignore"),
+                (false, Some(_)) => "to start without it, pass fresh=True".to_owned(),
+            };
+
+            if is_left_out {
                 listing.retain(|entry| !is_saved(entry));
-                warnings
-                    .push(format!("the local checkpoint is not sent: {files}; to start from it, add --input {place}"));
+                warnings.push(format!("the local checkpoint is not sent: {files}; {remedy}"));
             } else {
-                warnings.push(format!(
-                    "the run starts with the local checkpoint: {files}; to start fresh, list {place} in .causewayignore"
-                ));
+                warnings.push(format!("the run starts with the local checkpoint: {files}; {remedy}"));
             }
         }
 
@@ -75,6 +107,18 @@ impl EarlierFiles {
         }
         warnings
     }
+}
+
+/// Whether `name` is like `JOB_submitted.pkl` or `JOB_3_0_log.out`.
+fn is_job_file(name: &str) -> bool {
+    let parts: Vec<&str> = name.split('_').collect();
+    let [job, numbers @ .., kind] = &parts[..] else { return false };
+
+    let is_id = !job.is_empty() && job.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase());
+    let are_numbers = numbers.iter().all(|number| number.parse::<u32>().is_ok());
+    let is_known =
+        matches!((*kind, numbers.len()), ("submitted.pkl", 0 | 1) | ("result.pkl" | "log.out" | "log.err", 1 | 2));
+    is_id && are_numbers && is_known
 }
 
 /// Whether the entry only makes the folder `place` exist.

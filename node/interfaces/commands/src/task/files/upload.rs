@@ -52,9 +52,16 @@ impl Inputs {
         spec.job.folders.push(FolderInput { path: ".".to_owned(), digest, size_bytes });
     }
 
+    pub(super) fn index_bytes(&self) -> Option<&[u8]> {
+        match &self.index.as_ref()?.content {
+            Content::Bytes(index) => Some(index),
+            _ => None,
+        }
+    }
+
     /// Saves the files' times for [`Self::restore_times`].
     pub(crate) fn save_times(&self, plan: &str, output: &Output) {
-        if let Some(Part { content: Content::Bytes(index), .. }) = &self.index
+        if let Some(index) = self.index_bytes()
             && let Err(error) = planned::save(plan, index)
         {
             output.say(format!("warning: cannot save the files' times, so touching one invalidates the plan: {error}"));

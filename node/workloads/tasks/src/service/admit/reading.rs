@@ -58,7 +58,7 @@ impl TaskService {
             }
         };
 
-        let mut need = Need::of(spec, &dictionary);
+        let mut need = Need::of_document(spec, &dictionary);
         need.residency = self.task_residency(spec).map_err(|error| TaskError::Invalid(vec![error]))?;
 
         let inputs = self.sized_inputs(spec, hidden);

@@ -1,9 +1,12 @@
 //! What a build changes in the document of a task that uses it. [`detach`] undoes all of it.
 
-use super::bases::{Base, has_chips};
+use super::bases::{AMD_PREFIX, Base, NVIDIA_PREFIX, has_chips};
 use super::builds::{Build, BuildResult};
 use super::invalid;
 use crate::service::TaskError;
+use consensus_core::negotiation::{ChipNeed, Need};
+use cpi::dictionary::Dictionary;
+use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
 use cpi::task::job::{DatasetInput, Environment, EnvironmentStage, ResolvedEnvironment, WrittenFields};
 
@@ -21,8 +24,12 @@ pub(super) fn narrow(spec: &mut TaskDocument, base: &Base) {
         written.extras = std::mem::take(&mut environment.extras);
         written.groups = std::mem::take(&mut environment.groups);
 
-        environment.resolved =
-            Some(ResolvedEnvironment { architecture: base.architecture, written, ..ResolvedEnvironment::default() });
+        environment.resolved = Some(ResolvedEnvironment {
+            architecture: base.architecture,
+            vendor: base.vendor.clone(),
+            written,
+            ..ResolvedEnvironment::default()
+        });
     }
 
     spec.image.clone_from(&base.image);
@@ -45,13 +52,15 @@ pub(super) fn await_build(spec: &mut TaskDocument, base: &Base, build: &Build) {
 
 /// Gives a task that waits for a build its result.
 pub(super) fn attach(spec: &mut TaskDocument, result: &BuildResult, dataset: DatasetInput) -> Result<(), TaskError> {
-    let cuda = result.cuda.filter(|_| has_chips(spec));
+    if has_chips(spec) {
+        follow_packages(spec, result)?;
+    }
+
     let TaskDocument { spec, job } = spec;
     let resolved = job.environment.as_mut().and_then(|environment| environment.resolved.as_mut());
     let resolved = resolved.ok_or_else(|| invalid("environment", "no build was chosen for it"))?;
 
     resolved.stage = EnvironmentStage::Ready;
-    resolved.cuda = cuda;
     resolved.region.clone_from(&result.region);
     resolved.variables.clone_from(&result.variables);
 
@@ -69,6 +78,34 @@ pub(super) fn attach(spec: &mut TaskDocument, result: &BuildResult, dataset: Dat
             variant.image = Some(pinned.clone());
         }
         spec.image = Some(pinned.clone());
+    }
+    Ok(())
+}
+
+/// Keeps the task on the chips that the built packages can use. These may be others than those of its base: PyPI's
+/// PyTorch brings CUDA, whatever it is installed for.
+fn follow_packages(spec: &mut TaskDocument, result: &BuildResult) -> Result<(), TaskError> {
+    let resolved = spec.job.environment.as_mut().and_then(|environment| environment.resolved.as_mut());
+    let Some(resolved) = resolved else { return Ok(()) };
+
+    let is_for_amd = resolved.vendor.as_deref() == Some(AMD_PREFIX);
+    let (vendor, runtime) = if result.has_rocm && (is_for_amd || result.cuda.is_none()) {
+        (AMD_PREFIX, "AMD's ROCm")
+    } else if result.cuda.is_some() {
+        resolved.cuda = result.cuda;
+        (NVIDIA_PREFIX, "NVIDIA's CUDA")
+    } else {
+        return Ok(());
+    };
+    resolved.vendor = Some(vendor.to_owned());
+
+    let need = Need::of_document(spec, &Dictionary::latest());
+    if need.variants.iter().all(|variant| variant.chips == ChipNeed::AnyOf(Vec::new())) {
+        let why = format!(
+            "the environment's packages are built for {runtime}, and cannot use the task's chips; ask for that \
+             maker's chips, or install the builds for these, as with UV_TORCH_BACKEND=auto or an `image` that has them"
+        );
+        return Err(TaskError::Refused(Reason::new(ReasonCode::InvalidTask, why)));
     }
     Ok(())
 }

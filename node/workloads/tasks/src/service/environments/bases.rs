@@ -15,6 +15,10 @@ pub(super) struct Base {
     /// The task's image, or its pools' default.
     pub image: Option<String>,
     pub architecture: Architecture,
+    /// The maker of its chips, as the letters that begin their codes, if the task may get chips.
+    pub vendor: Option<String>,
+    /// The instruction set of its first model of AMD's chips, by which uv chooses builds for ROCm.
+    pub amd_architecture: Option<&'static str>,
     /// The major version of CUDA that all its NVIDIA chips can run, if the task may get such chips.
     pub cuda: Option<u8>,
     /// The regions in which the task can run on it.
@@ -27,8 +31,17 @@ pub(super) struct Base {
 
 /// Packages for this version also run on later drivers.
 const ASSUMED_CUDA: u8 = 12;
-/// How the dictionary's codes of NVIDIA's chips begin.
-const NVIDIA_PREFIX: &str = "NV";
+/// How the dictionary's codes of these makers' chips begin.
+pub(super) const NVIDIA_PREFIX: &str = "NV";
+pub(super) const AMD_PREFIX: &str = "AM";
+/// By the start of a model's code. The first match counts.
+const AMD_ARCHITECTURES: [(&str, &str); 4] =
+    [("AMMI1", "gfx908"), ("AMMI2", "gfx90a"), ("AMMI35", "gfx950"), ("AMMI3", "gfx942")];
+
+fn amd_architecture_of(chip: &ChipModel) -> Option<&'static str> {
+    let found = AMD_ARCHITECTURES.into_iter().find(|(start, _)| chip.model.starts_with(start));
+    found.map(|(_, architecture)| architecture)
+}
 
 fn cuda_of(class: &SuitableClass) -> Option<u8> {
     let is_nvidia = class.chip.as_ref().is_some_and(|chip| chip.model.starts_with(NVIDIA_PREFIX));
@@ -48,7 +61,11 @@ pub(super) fn of(task: &TaskDocument, classes: Vec<SuitableClass>) -> Result<Vec
     for class in &classes {
         let image = image_of(class);
         let cuda = cuda_of(class).filter(|_| has_chips);
-        let is_same = |base: &&mut Base| base.image == image && base.architecture == class.architecture;
+        let chip = class.chip.as_ref().filter(|_| has_chips);
+        let vendor = chip.and_then(|chip| chip.model.get(..NVIDIA_PREFIX.len())).map(str::to_owned);
+
+        let is_same =
+            |base: &&mut Base| base.image == image && base.architecture == class.architecture && base.vendor == vendor;
         if let Some(base) = bases.iter_mut().find(is_same) {
             if base.only_chip.is_none() || base.only_chip == class.chip {
                 base.regions.insert(class.region.clone());
@@ -69,6 +86,8 @@ pub(super) fn of(task: &TaskDocument, classes: Vec<SuitableClass>) -> Result<Vec
         bases.push(Base {
             image,
             architecture: class.architecture,
+            vendor,
+            amd_architecture: chip.and_then(amd_architecture_of),
             cuda,
             regions: [class.region.clone()].into(),
             has_room: class.rank.is_some(),

@@ -3,7 +3,7 @@
 set -e
 exec >&2
 
-scratch=$(mktemp -d)
+scratch=$(cd "$(mktemp -d)" && pwd -P)
 export HOME="$scratch/home" MAMBA_ROOT_PREFIX="$scratch/mamba" CONDA_PKGS_DIRS="$scratch/packages"
 export UV_CACHE_DIR="$scratch/uv" UV_PYTHON_INSTALL_DIR="$scratch/pythons"
 export XDG_CONFIG_HOME="$HOME/.config"

@@ -38,7 +38,7 @@ pub(super) struct Build {
     /// The task or array whose submission started it, and whose budget it shares.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starter: Option<TaskId>,
-    /// Builds with the same lineage differ only in their lists of packages, so each can copy from the one before.
+    /// Builds with the same lineage differ only in their lists of packages, so each passes its installer's cache on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<String>,
     /// For a build without an image, the regions in which it may run. Its result may work only there.
@@ -59,6 +59,9 @@ pub(super) struct BuildResult {
     /// The major version of CUDA that its packages need.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cuda: Option<u8>,
+    /// Whether it has packages for AMD's chips.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_rocm: bool,
     pub variables: BTreeMap<String, String>,
     /// Where it differs from what its files suggest, as with a stale lock. Each submission that uses it shows them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -78,6 +81,7 @@ struct Facts {
     /// Whether the environment depends on the Python of the machine that built it.
     uses_machine: bool,
     cuda: Option<u8>,
+    has_rocm: bool,
     variables: BTreeMap<String, String>,
     warnings: Vec<String>,
 }
@@ -288,6 +292,7 @@ impl TaskService {
             image: self.pinned_images(task).into_values().next(),
             region: region.filter(|_| facts.uses_machine),
             cuda: facts.cuda,
+            has_rocm: facts.has_rocm,
             variables: facts.variables,
             warnings,
         }))

@@ -1,6 +1,6 @@
 //! Environments that are built once.
 //!
-//! The origin chooses a *base* for a task's `environment`: an image and an architecture on which the task can run. If
+//! The origin chooses a *base* for a task's `environment`: an image, an architecture and a maker of chips. If
 //! the project has no build for that base and those files, the origin submits one, and the task waits for it as for any
 //! dependency. The build is an ordinary task whose output becomes a dataset, so copies, caches, mounts and restrictions
 //! are those of datasets.
@@ -359,11 +359,9 @@ impl TaskService {
 
         let lineage = recipe.lineage(project, base);
         if let Some(resolved) = task.job.environment.as_mut().and_then(|environment| environment.resolved.as_mut()) {
-            resolved.lineage.clone_from(&lineage);
+            resolved.lineage = Some(lineage.clone());
         }
-        if let Some(lineage) = &lineage
-            && let Some(mut previous) = self.previous_environment(project, lineage, base).await?
-        {
+        if let Some(mut previous) = self.previous_environment(project, &lineage, base).await? {
             recipe::PREVIOUS_FOLDER.clone_into(&mut previous.path);
             task.job.datasets.push(previous);
         }
@@ -372,6 +370,7 @@ impl TaskService {
         let regions = if base.image.is_none() { task.placement.regions.clone() } else { Vec::new() };
         let accepted = self.submit_build(principal, task).await?;
 
+        let lineage = Some(lineage);
         let build =
             Build { dataset, task: accepted.task, starter: None, lineage, regions, result: None, used_ms: now_ms() };
         self.store_build(project, &build).await?;

@@ -19,31 +19,31 @@ use std::collections::BTreeMap;
 pub(super) const FACTS_FILE: &str = ".causeway-environment.json";
 /// The environment is moved here once it is complete. A run that fails or is stopped would return a half-made output.
 const RESULT_FOLDER: &str = ".causeway-built";
-/// Where the build gets the task's code, and the environment that it may copy from.
+/// Where the build gets the task's code, and the environment that holds its installer's cache.
 const CODE_FOLDER: &str = ".causeway-code";
 pub(super) const PREVIOUS_FOLDER: &str = ".causeway-previous";
 /// A larger input of a task without a `workdir` is taken for data.
 const CODE_BYTES_MAX: u64 = 16 << 20;
 
 const BOOTSTRAP: &str = include_str!("build.sh");
-const MODULES: [(&str, &str); 12] = [
+const MODULES: [(&str, &str); 11] = [
     ("__main__.py", include_str!("build/__main__.py")),
     ("activation.py", include_str!("build/activation.py")),
+    ("cache.py", include_str!("build/cache.py")),
+    ("commits.py", include_str!("build/commits.py")),
     ("common.py", include_str!("build/common.py")),
-    ("conda_cache.py", include_str!("build/conda_cache.py")),
     ("finish.py", include_str!("build/finish.py")),
-    ("hook.py", include_str!("build/hook.py")),
     ("indexes.py", include_str!("build/indexes.py")),
     ("install.py", include_str!("build/install.py")),
     ("interpreter.py", include_str!("build/interpreter.py")),
     ("project.py", include_str!("build/project.py")),
-    ("reuse.py", include_str!("build/reuse.py")),
     ("scripts.py", include_str!("build/scripts.py")),
 ];
-/// The program fills most of the command's size limit, so its settings are in a variable.
+/// The program fills most of the command's size limit, so a variable has its settings, and the files that it
+/// adds to the environment.
 pub(super) const SETTINGS_VARIABLE: &str = "ENVIRONMENT_BUILD_SETTINGS";
 /// Raise it if environments that earlier scripts have built must not be used any more.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 const NAME_PREFIX: &str = "env-";
 const KEY_DIGITS: usize = 20;
 
@@ -65,12 +65,6 @@ pub fn is_built_dataset(dataset: &str) -> bool {
 
 fn short_digest(parts: &serde_json::Value) -> String {
     ContentDigest::of(parts.to_string().as_bytes()).hex()[..KEY_DIGITS].to_owned()
-}
-
-/// Whether installers read this variable. The task's other variables must not cause a new build.
-fn is_for_installers(name: &str) -> bool {
-    ["PIP_", "UV_", "POETRY_", "CONDA_", "MAMBA_"].iter().any(|prefix| name.starts_with(prefix))
-        || ["http_proxy", "https_proxy", "all_proxy", "no_proxy"].iter().any(|proxy| name.eq_ignore_ascii_case(proxy))
 }
 
 /// The folders that hold the task's code, at their places in the build. The file index also has the path `.`, but
@@ -130,10 +124,12 @@ impl Recipe {
 
         environment.file = environment.file.as_ref().and_then(path_in_build);
         environment.inputs.clear();
-        for (name, value) in task.env.iter().filter(|(name, _)| is_for_installers(name)) {
+        for (name, value) in task.env.iter().filter(|(name, _)| Environment::is_for_installers(name)) {
             environment.env.entry(name.clone()).or_insert_with(|| value.clone());
         }
-        environment.secrets.extend(task.job.secrets.iter().filter(|name| is_for_installers(name)).cloned());
+        environment
+            .secrets
+            .extend(task.job.secrets.iter().filter(|name| Environment::is_for_installers(name)).cloned());
         environment.secrets.sort();
         environment.secrets.dedup();
         environment.env.retain(|name, _| !environment.secrets.contains(name));
@@ -149,38 +145,27 @@ impl Recipe {
     /// Builds with the same key have the same result, apart from versions that nothing fixes. The task's code is not
     /// part of it: the client's layout file stands for the parts that decide the installation.
     pub fn key(&self, base: &Base) -> String {
-        let Environment { file, packages, python, setup, env, secrets, gpus, .. } = &self.environment;
+        let Environment { file, extras, groups, packages, python, setup, env, secrets, gpus, .. } = &self.environment;
         let files: BTreeMap<_, _> = self.files.iter().map(|it| (&it.path, (it.digest, it.executable))).collect();
 
-        let mut parts = json!([
+        short_digest(&json!([
             FORMAT,
             [json!(base.image), json!(base.architecture), json!(self.task.job.user)],
-            [json!(file), json!(packages), json!(python), json!(setup), json!(env), json!(secrets), json!(gpus)],
-            [json!(files), json!(self.folders)],
+            [json!(base.vendor), json!(base.cuda), json!(base.amd_architecture)],
+            [json!(file), json!(extras), json!(groups), json!(packages), json!(python), json!(setup)],
+            [json!(env), json!(secrets), json!(gpus), json!(files), json!(self.folders)],
             // The result has the restrictions of its build, and passes them on to its readers.
             restrictions_of(&self.task),
-        ]);
-
-        // An environment without these keeps the key, and so the versions, that it had in release 0.4.0.
-        let Environment { extras, groups, .. } = &self.environment;
-        let cuda = base.cuda.filter(|_| self.environment.file_kind() == Some(EnvironmentFile::Conda));
-        if !extras.is_empty() || !groups.is_empty() || cuda.is_some() {
-            parts = json!([parts, extras, groups, cuda]);
-        }
-        short_digest(&parts)
+        ]))
     }
 
-    /// The key without the lists of packages. `None` if a build cannot copy from an earlier one, because `setup` may
-    /// change any file.
-    pub fn lineage(&self, project: &str, base: &Base) -> Option<String> {
-        let Environment { python, setup, env, secrets, .. } = &self.environment;
-        if setup.is_some() {
-            return None;
-        }
-
+    /// The key without the lists of packages. Builds with the same one share their installer's cache.
+    pub fn lineage(&self, project: &str, base: &Base) -> String {
+        let Environment { python, env, secrets, .. } = &self.environment;
         let is_conda = self.environment.file_kind() == Some(EnvironmentFile::Conda);
         let place = json!([base.image, base.architecture, self.task.job.user, is_conda]);
-        Some(short_digest(&json!([FORMAT, project, place, python, env, secrets, restrictions_of(&self.task)])))
+
+        short_digest(&json!([FORMAT, project, place, python, env, secrets, restrictions_of(&self.task)]))
     }
 
     /// The task of a new build, with the least amounts. Each build writes a dataset of its own.
@@ -190,7 +175,7 @@ impl Recipe {
         let dataset = format!("{name}-{:04x}", rand::random::<u16>());
         let (residency, classifications) = restrictions_of(&self.task).unwrap_or_default();
 
-        let is_set = |name: &str| environment.env.contains_key(name) || environment.secrets.iter().any(|it| it == name);
+        let own_variables: Vec<&String> = environment.env.keys().chain(&environment.secrets).collect();
         let settings = json!({
             "file": environment.file,
             "kind": environment.file_kind(),
@@ -202,19 +187,24 @@ impl Recipe {
             "has_image": base.image.is_some(),
             "architecture": base.architecture,
             "cuda": base.cuda,
-            "has_uv_index": is_set("UV_DEFAULT_INDEX") || is_set("UV_INDEX_URL"),
+            "vendor": base.vendor,
+            "amd_architecture": base.amd_architecture,
+            "own_variables": own_variables,
             "layout": Environment::LAYOUT,
             "code": CODE_FOLDER,
             "previous": PREVIOUS_FOLDER,
             "folder": Environment::FOLDER,
             "result": RESULT_FOLDER,
             "facts": FACTS_FILE,
+            "activation_script": include_str!("build/activate.sh"),
+            "project_hook": include_str!("build/hook.py"),
         });
 
         let mut env = environment.env.clone();
         env.insert(SETTINGS_VARIABLE.to_owned(), settings.to_string());
-        let mut command = vec!["/bin/sh", "-c", BOOTSTRAP, "build"];
-        command.extend(MODULES.into_iter().flat_map(<[&str; 2]>::from));
+        let mut command = ["/bin/sh", "-c", BOOTSTRAP, "build"].map(str::to_owned).to_vec();
+        // With tabs, the program is a tenth smaller.
+        command.extend(MODULES.into_iter().flat_map(|(name, text)| [name.to_owned(), text.replace("    ", "\t")]));
 
         let mut resources =
             json!({ "cpu": environment.cpu, "memory": environment.memory, "storage": environment.storage });

@@ -4,7 +4,7 @@ use super::bases::{self, Base};
 use super::builds::{Build, BuildResult};
 use super::recipe::{Recipe, SETTINGS_VARIABLE, key_in};
 use super::{attachment, awaited_build, spending, submission_time};
-use consensus_core::negotiation::{ListPrice, RunTime, SuitableClass};
+use consensus_core::negotiation::{ListPrice, Need, RunTime, SuitableClass};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::resource::{ChipKind, ChipModel, GIB, Quantity};
@@ -146,6 +146,39 @@ fn conda_builds_for_the_oldest_driver_and_its_need_limits_placement() {
 }
 
 #[test]
+fn each_maker_of_chips_has_a_build_of_its_own() {
+    let user = task("torch", "resources: { gpus: 1 }");
+    let found = bases::of(&user, vec![class("a", "NVH800S80", None), class("a", "AMMI300X", None)]).unwrap();
+
+    assert_eq!((found[0].cuda, found[1].amd_architecture), (Some(12), Some("gfx942")));
+    assert_ne!(key(&user, &found[0]), key(&user, &found[1]));
+    assert_ne!(key(&user, &found[0]), key(&user, &Base::default()));
+}
+
+#[test]
+fn a_task_runs_only_on_chips_that_its_packages_can_use() {
+    let classes = [class("a", "AMMI300X", None), class("a", "NVH800S80", None)];
+    let fits = |gpus: &str, result: &BuildResult| {
+        let mut user = task("torch", &format!("resources: {{ gpus: '{gpus}' }}"));
+        let base = bases::of(&user, classes[..1].to_vec()).unwrap().remove(0);
+        let dataset = serde_json::from_value(json!({ "path": ".causeway-environment", "from": "data:e@1" })).unwrap();
+
+        attachment::await_build(&mut user, &base, &running_build());
+        attachment::attach(&mut user, result, dataset).map_err(|error| error.to_string())?;
+        let need = Need::of_document(&user, &Dictionary::latest());
+        Ok::<_, String>(classes.each_ref().map(|class| need.variants[0].on(class.chip.as_ref()).is_some()))
+    };
+    let cuda = BuildResult { cuda: Some(12), ..BuildResult::default() };
+    let both = BuildResult { has_rocm: true, ..cuda.clone() };
+
+    assert_eq!(fits("1", &cuda), Ok([false, true]));
+    assert_eq!(fits("80GB:1", &cuda), Ok([false, true]));
+    assert_eq!(fits("1", &both), Ok([true, false]));
+    assert_eq!(fits("1", &BuildResult::default()), Ok([true, false]));
+    assert!(fits("MI300X:1", &cuda).unwrap_err().contains("NVIDIA's CUDA"));
+}
+
+#[test]
 fn builds_that_differ_only_in_packages_share_a_lineage() {
     let lineage = |task: TaskDocument| Recipe::of(&task).unwrap().lineage("vision", &Base::default());
 
@@ -154,7 +187,7 @@ fn builds_that_differ_only_in_packages_share_a_lineage() {
     assert_ne!(lineage(task("six", "")), lineage(task("six", "env: { PIP_INDEX_URL: x }")));
 
     let conda = lineage(task_with("environment.yml", ""));
-    assert!(conda.is_some() && conda != lineage(task("six", "")));
+    assert_ne!(conda, lineage(task("six", "")));
 }
 
 #[test]
@@ -174,7 +207,10 @@ fn a_default_image_stays_with_its_chips() {
     assert_eq!(found.iter().map(summary).collect::<Vec<_>>(), expected);
 
     let own = bases::of(&task("six", "resources: { gpus: 8 }\nimage: mine"), classes.clone()).unwrap();
-    assert_eq!(own.iter().map(summary).collect::<Vec<_>>(), [json!(["mine", null, ["a", "b", "c"]])]);
+    assert_eq!(
+        own.iter().map(summary).collect::<Vec<_>>(),
+        [json!(["mine", null, ["a", "c"]]), json!(["mine", null, ["b"]])]
+    );
 
     assert!(bases::of(&task("six", "resources: { compute: 1 PFLOPS FP16 }"), classes).is_err());
 }

@@ -11,11 +11,11 @@ import platform
 import shutil
 import sys
 
+import cache
 import finish
 import indexes
 import install
 import interpreter
-import reuse
 from activation import activate, for_runs
 from common import BIN, FILE, PREFIX, PYTHON, SETTINGS, WARNINGS, BuildError, run, say, shell, warn, write
 from project import Project
@@ -41,8 +41,10 @@ def main():
 
     project = Project()
     tool = install.choose_tool()
-    indexes.configure(tool)
-    reuse.prepare(project)
+    project.locate_paths()
+    indexes.configure(tool, project)
+    interpreter.describe_chips()
+    cache.restore()
 
     uses_machine = interpreter.create()
     os.makedirs(BIN, exist_ok=True)
@@ -65,13 +67,14 @@ def main():
     finish.relocate()
     if os.path.exists(PYTHON):
         finish.finish_python()
-    reuse.save()
+    cache.save()
     finish.fix_times_and_modes()
 
     uses_machine = not SETTINGS["has_image"] and (uses_machine or finish.needs_this_system())
     if uses_machine:
         say("it depends on this machine's system, so its tasks stay in this region; an `image` avoids that")
     facts = {"variables": for_runs(variables), "uses_machine": uses_machine, "cuda": finish.needed_cuda()}
+    facts["has_rocm"] = finish.has_rocm()
     facts["warnings"] = WARNINGS
     write(SETTINGS["facts"], json.dumps(facts))
 

@@ -82,6 +82,15 @@ def is_within(path, folder):
     return path == folder or path.startswith(folder + "/")
 
 
+def ancestors(path):
+    """The folders above `path`, up to the build's."""
+    found = []
+    while path != TOP and is_within(path, TOP):
+        path = os.path.dirname(path)
+        found.append(path)
+    return found
+
+
 def copy_file(source, target):
     """Copies a file or a link. The copy is writable, also if the source is a read-only input."""
     os.makedirs(os.path.dirname(target), exist_ok=True)

@@ -19,6 +19,11 @@ CERTIFICATES_HOOK = (
     "'/etc/pki/tls/certs/ca-bundle.crt', sys.prefix + '/ssl/cacert.pem'])); "
     "found and os.environ.setdefault('SSL_CERT_FILE', found[0])\n"
 )
+# Moves the PYTHONPATH of the site or image behind the environment's packages. Its file's name sorts after theirs.
+ORDER_HOOK = (
+    "import os, sys; base = os.environ.get('CAUSEWAY_BASE_PYTHONPATH', '').split(':'); "
+    "base = set(map(os.path.abspath, filter(None, base))); sys.path.sort(key=base.__contains__)\n"
+)
 # Goes at the top of the environment's `pip`.
 PIP_WARNING = b"""import os, sys
 if "CAUSEWAY_WORKSPACE" in os.environ and "install" in sys.argv and not {"--user", "--target", "-t"} & set(sys.argv):
@@ -43,6 +48,8 @@ def relocate():
     for script in glob.glob(BIN + "/[aA]ctivate*"):
         os.remove(script)
     write(BIN + "/activate", 'export PATH="$CAUSEWAY_ENVIRONMENT/bin:$PATH"\n')
+    write(BIN + "/deactivate", "#!/bin/sh\n# The task's environment stays active.\n", 0o755)
+    write(BIN + "/causeway-activate.sh", SETTINGS["activation_script"])
 
     # The store keeps no link that leaves the folder.
     for folder, folders, files in os.walk(PREFIX):
@@ -58,6 +65,7 @@ def relocate():
 
 
 def finish_python():
+    write(os.path.join(site_packages(), "~causeway-activation.pth"), ORDER_HOOK)
     if not os.path.exists(PREFIX + "/pyvenv.cfg"):
         write(os.path.join(site_packages(), "causeway-certificates.pth"), CERTIFICATES_HOOK)
 
@@ -100,7 +108,19 @@ def needed_cuda():
             "these packages need a driver for CUDA %d, which the task's pools may lack; if so, "
             "choose builds for CUDA %d" % (needed, SETTINGS["cuda"])
         )
+
+    if SETTINGS["vendor"] and any(name == "torch" and "+cpu" in version for name, version in distributions()):
+        warn("this PyTorch is the build for CPUs; on its own it cannot use the task's chips")
     return needed
+
+
+def has_rocm():
+    """Whether a package is built for AMD's chips."""
+    names = ["%s-%s" % package for package in distributions()]
+    names += map(os.path.basename, glob.glob(PREFIX + "/conda-meta/*.json"))
+    return any(
+        re.search(r"\+rocm|^(rocm-sdk-core|rocm-core|hip-runtime-amd|jax-rocm\d+-plugin)-", name) for name in names
+    )
 
 
 def fix_times_and_modes():

@@ -14,17 +14,46 @@ from common import CONDA, SETTINGS, read, say, write
 
 PYPI = "https://pypi.org/simple"
 MIRROR = None
+OWN = set(SETTINGS["own_variables"])
+UNTRANSLATED = ["pre", "no-binary", "only-binary", "prefer-binary", "require-hashes", "no-deps", "requirement"]
 
 
 def uv_settings_file():
     return os.path.join(os.environ["XDG_CONFIG_HOME"], "uv", "uv.toml")
 
 
-def configure(tool):
+def own_pip_settings():
+    """The options of pip that the task sets, in its variables or in the file that it names."""
+    files = configparser.RawConfigParser()
+    if "PIP_CONFIG_FILE" in OWN:
+        files.read_string(read(os.environ["PIP_CONFIG_FILE"]))
+
+    options = {option for section in ["global", "install"] if section in files for option in files[section]}
+    options.update(name[len("PIP_") :] for name in OWN if name.startswith("PIP_"))
+    return {option.lower().replace("_", "-") for option in options}
+
+
+def only_for_pip():
+    """The task's options of pip that decide what is installed, and that uv does not get."""
+    return sorted(own_pip_settings() & set(UNTRANSLATED))
+
+
+def names_uv_index(project):
+    return bool(re.search(r"index|find-links", project.uv_settings())) or bool({"UV_INDEX", "UV_DEFAULT_INDEX"} & OWN)
+
+
+def configure(tool, project):
     """Gives uv and Poetry the settings that pip has."""
     global MIRROR
+    # The region's mirror comes in variables, which would override the index in the task's own file.
+    has_own_default = "UV_CONFIG_FILE" in OWN and re.search(r"^\s*(index-url|default) *=", project.uv_settings(), re.M)
+    if has_own_default or "index-url" in own_pip_settings():
+        for name in {"PIP_INDEX_URL", "UV_DEFAULT_INDEX", "UV_INDEX_URL"} - OWN:
+            os.environ.pop(name, None)
+
     files = configparser.RawConfigParser()
-    files.read(["/etc/xdg/pip/pip.conf", "/etc/pip.conf", os.environ.get("PIP_CONFIG_FILE", "")])
+    files.read(["/etc/xdg/pip/pip.conf", "/etc/pip.conf"])
+    files.read_string(read(os.environ.get("PIP_CONFIG_FILE", "")))
 
     def of_pip(option):
         stored = files.get("install", option, fallback=files.get("global", option, fallback=""))
@@ -35,24 +64,29 @@ def configure(tool):
         ("trusted-host", "UV_INSECURE_HOST", " "),
         ("find-links", "UV_FIND_LINKS", ","),
         ("constraint", "UV_CONSTRAINT", " "),
+        ("no-index", "PIP_NO_INDEX", ""),
+        ("client-cert", "SSL_CLIENT_CERT", ""),
         ("proxy", "http_proxy", ""),
         ("proxy", "https_proxy", ""),
     ]:
         if of_pip(option) and variable.upper() not in os.environ:
             os.environ.setdefault(variable, separator.join(of_pip(option)))
 
+    if of_pip("cert") and "cert" in own_pip_settings():
+        os.environ["SSL_CERT_FILE"] = " ".join(of_pip("cert"))
+
     of_uv = os.environ.get("UV_DEFAULT_INDEX") or os.environ.get("UV_INDEX_URL")
     MIRROR = of_uv or "".join(of_pip("index-url")) or None
     # A variable would override the project's settings, whereas a user's file yields to them.
-    if not SETTINGS["has_uv_index"] and not {"UV_NO_CONFIG", "UV_CONFIG_FILE"} & set(os.environ):
+    if not {"UV_DEFAULT_INDEX", "UV_INDEX_URL"} & OWN and not {"UV_NO_CONFIG", "UV_CONFIG_FILE"} & set(os.environ):
         os.environ.pop("UV_DEFAULT_INDEX", None)
         os.environ.pop("UV_INDEX_URL", None)
     if MIRROR:
         os.makedirs(os.path.dirname(uv_settings_file()), exist_ok=True)
         write(uv_settings_file(), "index-url = %s\n" % json.dumps(MIRROR))
 
-    # pip takes the best version of all indexes. A project of uv has its own rules.
-    if tool != "uv":
+    # pip takes the best version of all indexes. uv prefers the user's, so that a public package cannot replace theirs.
+    if tool != "uv" and not names_uv_index(project):
         os.environ.setdefault("UV_INDEX_STRATEGY", "unsafe-best-match")
 
     # conda and Poetry would otherwise trust only their own authorities.

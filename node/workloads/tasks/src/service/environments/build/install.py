@@ -6,8 +6,8 @@ import shutil
 import subprocess
 import sys
 
+import commits
 import indexes
-import reuse
 from common import (
     BIN,
     FILE,
@@ -27,6 +27,15 @@ from common import (
 from interpreter import find_uv
 
 LOCKS = ["uv.lock", "poetry.lock", "pdm.lock", "Pipfile.lock", "pixi.lock", "conda-lock.yml", "pylock.toml"]
+# The tables of pyproject.toml with which only one tool finds packages.
+TABLES = {
+    "pixi": r"tool\.pixi\.(?:.*\.)?(?:(?:pypi-)?dependencies|pypi-options)",
+    "pdm": r"tool\.pdm\.(?:source|resolution\.overrides)",
+    "rye": r"tool\.rye\.sources",
+    "poetry": r"tool\.poetry\.(?:dependencies|source)",
+    "uv": r"tool\.uv\.(?:sources|index)",
+}
+EXPORTS = {"pixi": "pixi workspace export conda-environment environment.yml", "pdm": "pdm export -o requirements.txt"}
 # How pip and uv report a local path that is absent.
 MISSING_FILE = r"No such file|not found at|File not found|does not exist|not appear to be a Python|is not installable"
 # How uv reports a line that only pip understands, such as `-e git+https://…`.
@@ -63,10 +72,25 @@ def choose_tool():
     else:
         tool = "uv" if has_table("project") or has_table("tool.uv.workspace") else "pip"
 
+    # With its own lock, the tool installs what it does at home.
+    if SETTINGS["kind"] == "project" and tool + ".lock" not in present:
+        refuse_other_tables(tool)
+
     for lock in present:
         if lock not in (name, tool + ".lock"):
             warn("%s is not used, because %s installs %s" % (lock, tool, name))
     return tool
+
+
+def refuse_other_tables(tool):
+    for owner, pattern in TABLES.items():
+        found = re.search(r"^\s*\[+(%s)[].]" % pattern, read(FOLDER + "/pyproject.toml"), re.M)
+        # `uv pip` reads uv's tables too.
+        if found and owner != tool and (owner, tool) != ("uv", "pip"):
+            remedy = "run `%s`, and name that file" % EXPORTS[owner] if owner in EXPORTS else "name the project's lock"
+            raise BuildError(
+                "only %s reads [%s], but %s would install the project; %s" % (owner, found[1], tool, remedy)
+            )
 
 
 def call(command, folder):
@@ -85,12 +109,15 @@ def call(command, folder):
 def call_uv(command, folder):
     if os.environ.get("PIP_NO_INDEX", "0").lower() in ("1", "true", "yes"):
         command = command + ["--no-index"]
-    reuse.copy_packages(command, folder)
-    call(command, folder)
+    # The cache then holds nothing that the index has replaced.
+    call(command + ["--refresh"], folder)
 
 
-def pip_install(uv, arguments, folder):
-    if uv:
+def pip_install(uv, arguments, folder, project):
+    cause = "cannot read these requirements" if uv else "is not available"
+    if uv and indexes.only_for_pip():
+        cause = "does not read the setting " + ", ".join(indexes.only_for_pip())
+    elif uv:
         try:
             call_uv([uv, "pip", "install", "--python", PYTHON] + arguments, folder)
             return
@@ -98,7 +125,10 @@ def pip_install(uv, arguments, folder):
             if not re.search(ONLY_FOR_PIP, error.output):
                 raise
 
-    say("uv %s, so pip installs the packages" % ("cannot read these requirements" if uv else "is not available"))
+    if indexes.names_uv_index(project):
+        raise BuildError("uv %s, and pip would not use the index in uv.toml, [tool.uv] or UV_INDEX" % cause)
+
+    say("uv %s, so pip installs the packages" % cause)
     call([PYTHON, "-m", "pip", "install", "--no-cache-dir", "--src", PREFIX + "/src"] + arguments, folder)
 
 
@@ -125,7 +155,7 @@ def locked_versions(lock):
     return set(re.findall(r'^\[\[package\]\]\r?\nname = "(.*)"\r?\nversion = "(.*)"', read(lock), re.M))
 
 
-def uv_sync(uv, with_project):
+def uv_sync(uv, project, with_project):
     selection = options("--extra", SETTINGS["extras"]) + options("--group", SETTINGS["groups"])
     lock = find_uv_lock()
 
@@ -136,7 +166,7 @@ def uv_sync(uv, with_project):
         has_dev = re.search(r"^\[dependency-groups\]\s*\n(?:(?!\[).*\n)*?dev\s*=", text, re.M)
         selection += ["--group=dev"] if has_dev and "UV_NO_DEV" not in os.environ else []
         selection += ["-e", "."] if is_package and with_project else []
-        pip_install(uv, ["-r", "pyproject.toml"] + selection, FOLDER)
+        pip_install(uv, ["-r", "pyproject.toml"] + selection, FOLDER, project)
         return
 
     before = locked_versions(lock) if lock else set()
@@ -158,7 +188,7 @@ def uv_sync(uv, with_project):
         )
 
 
-def poetry_install(uv, with_project):
+def poetry_install(uv, _project, with_project):
     """Poetry gets an environment of its own, and installs into the active one."""
     tools = os.path.join(SCRATCH, "poetry")
     packages = ["poetry"]
@@ -176,7 +206,6 @@ def poetry_install(uv, with_project):
     selection = options("--extras", SETTINGS["extras"]) + options("--with", SETTINGS["groups"])
     selection += [] if with_project else ["--no-root"]
     command = [tools + "/bin/poetry", "install", "--no-interaction", "--no-ansi"] + selection
-    reuse.copy_packages(command, FOLDER)
     call(command, FOLDER)
 
 
@@ -185,7 +214,7 @@ def install_project(installer, uv, project):
         raise BuildError("%s needs uv, which is not installed and not in the package index" % os.path.basename(FILE))
 
     try:
-        installer(uv, True)
+        installer(uv, project, True)
     except InstallError:
         if project.has_workdir:
             raise
@@ -193,7 +222,7 @@ def install_project(installer, uv, project):
             "the project's code may not have been sent, so only its dependencies are installed; "
             "to install it too, make its folder the `workdir`"
         )
-        installer(uv, False)
+        installer(uv, project, False)
         project.is_installed = False
 
 
@@ -203,6 +232,7 @@ def install_packages(tool, project):
     needs_uv = packages or (SETTINGS["file"] and tool != "conda")
     uv = find_uv(PYTHON) if needs_uv else None
     folder = project.current_folder()
+    is_locked = (tool == "uv" and find_uv_lock()) or (tool == "poetry" and os.path.isfile(FOLDER + "/poetry.lock"))
 
     if tool == "uv":
         os.environ["UV_PROJECT_ENVIRONMENT"] = PREFIX
@@ -217,7 +247,11 @@ def install_packages(tool, project):
         packages = ["-r", FILE] + packages
 
     if packages:
-        pip_install(uv, packages, folder)
+        pip_install(uv, packages, folder, project)
+
+    moved = commits.moved(project, is_locked)
+    if moved:
+        pip_install(uv, moved, folder, project)
 
     # `uv run` then uses the environment as it is.
     if SETTINGS["kind"] != "project" or not uv:

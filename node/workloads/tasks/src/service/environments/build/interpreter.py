@@ -9,7 +9,6 @@ import shutil
 import subprocess
 import sys
 
-import reuse
 from common import (
     BIN,
     CONDA,
@@ -21,6 +20,7 @@ from common import (
     SCRATCH,
     SETTINGS,
     BuildError,
+    ancestors,
     evaluate,
     read,
     run,
@@ -37,11 +37,28 @@ CONDA_QUIET = ["-q"] if os.path.basename(CONDA) == "conda" else []
 VERSIONS = ["3.12", "3.11", "3.13", "3.10", "3.14", "3.9"]
 # Programs for any release of CUDA run on all drivers of its major version.
 CUDA_VERSIONS = {11: "11.8", 12: "12.9", 13: "13.0"}
+# The first driver of each.
+CUDA_DRIVERS = {11: "450.80.02", 12: "525.60.13", 13: "580.65.06"}
 STUB_MARKER = "CAUSEWAY_STUB"
 USER_SITE_HOOK = (
     "import os, site; user = site.getusersitepackages(); "
     "site.check_enableusersite() and os.path.isdir(user) and site.addsitedir(user)\n"
 )
+
+
+def describe_chips():
+    """Installers choose builds by the driver that they see. The task's chips are elsewhere, so they would see none."""
+    if SETTINGS["cuda"]:
+        os.environ.setdefault("CONDA_OVERRIDE_CUDA", CUDA_VERSIONS[SETTINGS["cuda"]])
+        os.environ.setdefault("UV_CUDA_DRIVER_VERSION", CUDA_DRIVERS[SETTINGS["cuda"]])
+        say("choosing packages for CUDA " + os.environ["CONDA_OVERRIDE_CUDA"])
+    elif SETTINGS["amd_architecture"]:
+        os.environ.setdefault("UV_AMD_GPU_ARCHITECTURE", SETTINGS["amd_architecture"])
+        say("choosing packages for ROCm on " + os.environ["UV_AMD_GPU_ARCHITECTURE"])
+
+    is_unknown = SETTINGS["vendor"] == "AM" and "UV_AMD_GPU_ARCHITECTURE" not in os.environ
+    if is_unknown and os.environ.get("UV_TORCH_BACKEND") == "auto":
+        raise BuildError("UV_TORCH_BACKEND=auto needs UV_AMD_GPU_ARCHITECTURE for the task's chips")
 
 
 def find_uv(python):
@@ -173,12 +190,10 @@ def create_from_conda_file():
     if not CONDA:
         raise BuildError("%s needs micromamba, mamba or conda; name an `image` that has one" % os.path.basename(FILE))
 
-    # Without a driver in sight, conda would choose the builds for CPUs.
-    if SETTINGS["cuda"]:
-        os.environ.setdefault("CONDA_OVERRIDE_CUDA", CUDA_VERSIONS[SETTINGS["cuda"]])
-        say("choosing packages for CUDA " + os.environ["CONDA_OVERRIDE_CUDA"])
-    if os.path.isfile(FOLDER + "/.condarc"):
-        os.environ.setdefault("CONDARC", FOLDER + "/.condarc")
+    for variable in ["CONDARC", "MAMBARC"]:
+        files = [os.path.join(folder, "." + variable.lower()) for folder in ancestors(FILE)]
+        for path in filter(os.path.isfile, files):
+            os.environ.setdefault(variable, path)
 
     text = read(FILE)
     if SETTINGS["python"]:
@@ -199,8 +214,7 @@ def create():
 
     specifiers, version = wanted_python()
     own_fits = bool(OWN_PYTHON) and satisfies(platform.python_version(), specifiers)
-    if not (own_fits and SETTINGS["has_image"]) and (reuse.copy_python(version) or install_python(version)):
-        reuse.note_python(version)
+    if not (own_fits and SETTINGS["has_image"]) and install_python(version):
         return False
 
     if not own_fits:

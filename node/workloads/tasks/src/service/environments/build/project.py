@@ -21,6 +21,7 @@ from common import (
     SETTINGS,
     TOP,
     BuildError,
+    ancestors,
     copy_file,
     distributions,
     files_below,
@@ -35,11 +36,17 @@ from common import (
 HOOK = "_causeway_project"
 KEPT = os.path.join(PREFIX, "project")
 SKIPPED = [SETTINGS["folder"], SETTINGS["previous"], SETTINGS["code"], ".causeway", ".git", ".venv", "__pycache__"]
+SETTINGS_VARIABLES = ["PIP_CONFIG_FILE", "UV_CONFIG_FILE", "CONDARC", "MAMBARC"]
 VERSION_FROM_GIT = r"setuptools[-_]scm|hatch-vcs|versioneer|dynamic-versioning|\bpbr\b|source = .scm"
 
 
 def is_project(folder):
     return any(os.path.isfile(os.path.join(folder, name)) for name in ["pyproject.toml", "setup.py"])
+
+
+def uv_settings_in(folder):
+    project = read(folder + "/pyproject.toml")
+    return read(folder + "/uv.toml") or "".join(re.findall(r"^\[+tool\.uv\b.*\n?(?:(?!\[).*\n?)*", project, re.M))
 
 
 def digest_of(path):
@@ -67,7 +74,7 @@ class Project:
         """Settings among the code, which are not part of the key, must not affect a plain list of packages."""
         lists = [read(path) for path in self.sent if path == FILE or path.endswith((".txt", ".in"))]
         names_path = any(re.search(r"^[-\s]*(e |editable|\.)", text, re.M) for text in lists)
-        return bool(self.layout) or SETTINGS["kind"] == "project" or names_path
+        return "code" in self.layout or SETTINGS["kind"] == "project" or names_path
 
     def place_code(self):
         """Returns the paths of the code's files."""
@@ -101,7 +108,36 @@ class Project:
     def current_folder(self):
         """Where a user would run pip: in the document's folder, or in the project that holds the file."""
         current = os.path.normpath(os.path.join(TOP, self.layout.get("current", ".")))
-        return next(filter(is_project, [current, FOLDER] + ancestors(FOLDER)), current)
+        if "code" in self.layout or SETTINGS["kind"] == "project" or self.code:
+            return next(filter(is_project, [current, FOLDER] + ancestors(FOLDER)), current)
+
+        # uv reads the settings of that folder or above it, so those next to the file count only if it runs there.
+        return next(filter(uv_settings_in, [current] + ancestors(FILE)), current)
+
+    def uv_settings(self):
+        """The text of the settings that uv reads in its folder, or that a variable names."""
+        if "UV_CONFIG_FILE" in os.environ:
+            return read(os.environ["UV_CONFIG_FILE"])
+
+        folder = FOLDER if SETTINGS["kind"] == "project" else self.current_folder()
+        return next(filter(None, map(uv_settings_in, [folder] + ancestors(folder))), "")
+
+    def locate_paths(self):
+        """Points the installers' variables to the files that the client has sent for them."""
+        places = {word: os.path.join(TOP, path) for word, path in self.layout.get("paths", {}).items()}
+        places.update({os.path.join(TOP, word): path for word, path in places.items()})
+
+        for name in SETTINGS["own_variables"]:
+            if re.match("PIP_|UV_|POETRY_|CONDA|MAMBA|NETRC", name) and name in os.environ:
+                os.environ[name] = re.sub(
+                    "[^ ,]+", lambda word: places.get(word.group(), word.group()), os.environ[name]
+                )
+
+            # The installers would go on without it, and use the public index.
+            if name in SETTINGS_VARIABLES and not os.path.exists(os.environ.get(name) or TOP):
+                raise BuildError(
+                    "%s names a file that the build lacks; give its path from the document's folder" % name
+                )
 
     def relocate(self):
         """Replaces the paths of this run in editable installs with calls of the hook."""
@@ -123,7 +159,7 @@ class Project:
             "workdir": os.path.relpath(self.workdir, TOP),
             "generated": self.keep_files(roots),
         }
-        hook = read(os.path.join(os.path.dirname(__file__), "hook.py"))
+        hook = SETTINGS["project_hook"]
         write(os.path.join(site, HOOK + ".py"), hook.replace("FACTS = {}", "FACTS = %r" % facts))
 
         guessed = "; {0}.add_path('src'); {0}.add_path('.')" if is_guessed else ""
@@ -149,15 +185,6 @@ class Project:
             if is_generated and root in folders and is_within(path, self.workdir):
                 generated[os.path.relpath(path, TOP)] = original
         return generated
-
-
-def ancestors(path):
-    """The folders above `path`, up to the build's."""
-    found = []
-    while path != TOP and is_within(path, TOP):
-        path = os.path.dirname(path)
-        found.append(path)
-    return found
 
 
 def editable_roots(site):
