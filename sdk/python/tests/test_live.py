@@ -170,7 +170,7 @@ def test_errors_name_their_cause(client, tmp_path):
     with pytest.raises(CausewayError, match=r"absent\.txt"):
         client.submit({"name": "x", "run": "true", "inputs": [tmp_path / "absent.txt"]})
     (tmp_path / "outside").symlink_to("..")
-    with pytest.raises(CausewayError, match="points outside"):
+    with pytest.raises(CausewayError, match="leaves the folder"):
         client.submit({"name": "x", "run": "true", "workdir": tmp_path})
     plan = client.plan({"name": "x", "run": "true", "resources": {"cpu": 99_999}})
     assert not plan.feasible
