@@ -34,7 +34,7 @@ from scripts import split_script, write_script
 # With this option, mamba and micromamba would also hide their errors.
 CONDA_QUIET = ["-q"] if os.path.basename(CONDA) == "conda" else []
 # In the order of preference, if the version is left open.
-VERSIONS = ["3.12", "3.11", "3.13", "3.10", "3.14", "3.9"]
+VERSIONS = ["3.12", "3.11", "3.13", "3.10", "3.14", "3.15", "3.9"]
 # Programs for any release of CUDA run on all drivers of its major version.
 CUDA_VERSIONS = {11: "11.8", 12: "12.9", 13: "13.0"}
 # The first driver of each.
