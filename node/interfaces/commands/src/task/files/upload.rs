@@ -60,9 +60,16 @@ impl Inputs {
         self.sent.contains(path) && !EarlierFiles::of(spec, SavedState::Send).is_result(path)
     }
 
+    pub(super) fn index_bytes(&self) -> Option<&[u8]> {
+        match &self.index.as_ref()?.content {
+            Content::Bytes(index) => Some(index),
+            _ => None,
+        }
+    }
+
     /// Saves the files' times for [`Self::restore_times`].
     pub(crate) fn save_times(&self, plan: &str, output: &Output) {
-        if let Some(Part { content: Content::Bytes(index), .. }) = &self.index
+        if let Some(index) = self.index_bytes()
             && let Err(error) = planned::save(plan, index)
         {
             output.say(format!("warning: cannot save the files' times, so touching one invalidates the plan: {error}"));
