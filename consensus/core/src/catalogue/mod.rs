@@ -19,6 +19,7 @@
 //! the sender of each message.
 
 pub(crate) mod coming;
+mod fingerprint;
 mod publisher;
 pub(crate) mod software;
 mod subscriber;
@@ -27,6 +28,7 @@ mod supply;
 mod tests;
 mod wire;
 
+pub use fingerprint::Fingerprint;
 pub use publisher::Publisher;
 pub use software::PoolSoftware;
 pub use subscriber::{FETCH_TIMEOUT_MS, Subscriber, Update};

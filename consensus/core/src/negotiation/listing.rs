@@ -5,9 +5,10 @@ use super::negotiator::Negotiator;
 use super::provider::Provider;
 use super::record::LeasePhase;
 use crate::catalogue::{Catalogue, ClassEntry, ClassStatus, Listing, PoolDetails, PoolEntry, PoolStatus};
-use crate::catalogue::{Room, ShapeStatus, Supply, Update};
+use crate::catalogue::{Fingerprint, Room, ShapeStatus, Supply, Update};
 use consensus_base::time::Now;
 use cpi::identifier::Cpi;
+use cpi::ids::MemberId;
 use cpi::resource::{MissingPrices, PoolSpec, Quantity};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,6 +81,15 @@ impl Negotiator {
         let mut listing = self.listing(0, 0);
         reopen_unpriced(&self.provider, &mut listing);
         Arc::unwrap_or_clone(listing.digest)
+    }
+
+    /// The fingerprint of this region's pools, as `member` ranks them.
+    pub(super) fn fingerprint_for(&self, member: MemberId) -> Fingerprint {
+        let mut listing = self.listing(0, 0);
+        if member == self.me() {
+            reopen_unpriced(&self.provider, &mut listing);
+        }
+        Fingerprint::of(&listing.digest, &listing.catalogue)
     }
 
     /// This region's capacity digest.

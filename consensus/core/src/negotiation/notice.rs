@@ -9,6 +9,7 @@ use super::origin::extending::TimeExtension;
 use super::outage::PlannedStop;
 use super::planned_stop::StopNoted;
 use super::queueing::Called;
+use crate::catalogue::Fingerprint;
 use consensus_base::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,10 @@ pub enum Notice {
     Ceiling { task: TaskId, change: CeilingChange },
     /// A task's origin to the custodian that holds it.
     Extend { task: TaskId, extension: TimeExtension },
+    /// Origin to provider: a task is about to fail by the provider's digest.
+    CheckPools { request: u64 },
+    /// The response to `CheckPools`.
+    PoolsChecked { request: u64, fingerprint: Fingerprint },
 }
 
 impl Negotiator {
@@ -67,6 +72,11 @@ impl Negotiator {
             Notice::Funded { run, funded_ms } => provider.fund(now, from, run, Some(funded_ms), out),
             Notice::Ceiling { task, change } => origin.change_ceiling(now, from, task, change, out),
             Notice::Extend { task, extension } => origin.extend(now, from, task, extension, out),
+            Notice::CheckPools { request } => {
+                let fingerprint = self.fingerprint_for(from);
+                self.out.notify(from, Notice::PoolsChecked { request, fingerprint });
+            }
+            Notice::PoolsChecked { request, fingerprint } => origin.pools_checked(now, from, request, &fingerprint),
         }
         self.settle(now);
     }

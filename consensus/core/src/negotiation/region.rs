@@ -13,7 +13,7 @@ use super::shape::Shape;
 use super::spot::SpotTerms;
 use super::target::Target;
 use crate::admission::Release;
-use crate::catalogue::{Catalogue, Listing, PoolTerms, Reclaimable, Room};
+use crate::catalogue::{Catalogue, Fingerprint, Listing, PoolTerms, Reclaimable, Room};
 use consensus_base::time::Monotonic;
 use cpi::dictionary::Dictionary;
 use cpi::filter::{Filter, IdentifierSource, StatusSource};
@@ -244,6 +244,12 @@ impl Region {
     pub(super) fn software(&self, pool: &str) -> Option<&crate::catalogue::software::PoolSoftware> {
         let listed = self.listed.as_ref()?;
         Some(&listed.catalogue.pools.get(*listed.positions.get(pool)?)?.details.software)
+    }
+
+    /// Whether this view has the pools that the region's `fingerprint` identifies.
+    pub(super) fn has_fingerprint(&self, fingerprint: &Fingerprint) -> bool {
+        let catalogue = self.listed.as_ref().map(|listed| &*listed.catalogue);
+        self.digest.as_ref().is_some_and(|digest| fingerprint.matches(digest, catalogue))
     }
 
     /// Why this view may lack a pool that suits a task, as the end of a sentence. `None` if it is complete.

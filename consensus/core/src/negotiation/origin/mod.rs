@@ -18,6 +18,7 @@
 //! - Limits: `projects` counts use, `limiting` enforces quotas, `spending` hard budgets, and `ceiling` tasks' quotes.
 //!   `granting` divides the hard limits among tasks, and `granted` enforces a task's share at any holder.
 //! - Waiting: `enlisting` lists tasks at providers, `prediction` predicts run times, and `deferral` delays starts.
+//!   `rechecking` has the digests confirmed before a task fails by them.
 //! - Choices: `sizing` of default amounts, `flexibility` between spot and guaranteed capacity, `starts` between times.
 //! - Failures: `outage` waits for unreachable runs, and `overdue` keeps them until they are replaced. `retrying`
 //!   decides whether a task runs again, `fallback` from which checkpoint, and `returning` brings it back to its
@@ -56,6 +57,7 @@ mod planning;
 mod prediction;
 mod projects;
 pub(crate) mod queueing;
+mod rechecking;
 mod retrying;
 mod returning;
 mod round;
@@ -156,6 +158,7 @@ pub struct Origin {
     waitlists: Waitlists,
     bought: booked::Bought,
     deferrals: deferral::Deferrals,
+    rechecks: rechecking::Rechecks,
     pub(super) predictor: Predictor,
     egress_prices: charging::EgressPrices,
     pub(super) placing: usize,
@@ -184,6 +187,7 @@ impl Origin {
             waitlists: Waitlists::default(),
             bought: Default::default(),
             deferrals: Default::default(),
+            rechecks: Default::default(),
             predictor: Predictor::default(),
             egress_prices: Default::default(),
             placing: 0,
@@ -270,6 +274,7 @@ impl Origin {
                 return;
             }
             let Some((_, id, project)) = self.ready.pop_first() else { return };
+            self.rechecks.waiting.remove(&id);
             if !self.hold_back(now, id, out) {
                 self.begin_round(now, id, out);
             }

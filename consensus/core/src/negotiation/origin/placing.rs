@@ -11,7 +11,7 @@ use super::task::{Phase, Task};
 use super::{Due, Origin, ranking_request};
 use crate::negotiation::amount::price_in_words;
 use crate::negotiation::cause::Cause;
-use crate::negotiation::decision::{Answer, Ranked};
+use crate::negotiation::decision::{Answer, Ranked, Refused};
 use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::features::AskDetails;
 use crate::negotiation::features::ask_message;
@@ -112,17 +112,61 @@ impl Origin {
         } else {
             obstacle.unwrap_or_else(|| Reason::new(ReasonCode::PeerUnreachable, "no region is known yet"))
         };
-        if hopeless || !known || task.shown != Some(reason.code) {
+        let is_new = !known || task.shown != Some(reason.code);
+
+        let shortage = if hopeless { self.shortage(now, id, None) } else { None };
+        if hopeless
+            && shortage.is_none()
+            && let Some(again_at) = self.recheck(now, id, &round.refusals, out)
+        {
+            self.await_recheck(id, again_at);
+            return;
+        }
+
+        if let Some(task) = self.tasks.get_mut(&id).filter(|_| hopeless || is_new) {
             task.unwritten.push(Record::Decision(Box::new(round.decision(id, now))));
         }
-        if hopeless {
-            match self.shortage(now, id, None) {
-                Some(shortage) => self.wait(now, id, shortage, None, out),
-                None => self.end_without_run(now, id, reason, out),
+        match shortage {
+            Some(shortage) => self.wait(now, id, shortage, None, out),
+            None if hopeless => self.end_without_run(now, id, reason, out),
+            None => {
+                self.wait(now, id, reason, None, out);
+                self.enlist(now, id, &full, out);
             }
-        } else {
-            self.wait(now, id, reason, None, out);
-            self.enlist(now, id, &full, out);
+        }
+    }
+
+    /// Ends a round whose candidates have all declined for good. The task fails once the other regions' refusals are final.
+    fn on_all_unsuitable(&mut self, now: Now, id: TaskId, reason: Reason, out: &mut Outbox) {
+        if let Some(shortage) = self.shortage(now, id, Some(&reason)) {
+            self.give_up(now, id, shortage, out);
+            return;
+        }
+
+        let Some(task) = self.tasks.get(&id) else { return };
+        let Phase::Placing(round) = &task.phase else { return };
+
+        // A digest may have arrived during the round, and changed a refusal.
+        let mut refusals = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, true).refusals;
+        refusals.retain(|refused| !refused.reason.code.is_retryable());
+        let is_outdated = |earlier: &Refused| {
+            !earlier.reason.code.is_retryable()
+                && self.directory.get(earlier.member).is_some_and(|region| region.digest_at > round.started)
+                && refusals.iter().all(|refused| refused.member != earlier.member)
+        };
+        if round.refusals.iter().any(is_outdated) {
+            self.give_up(now, id, reason, out);
+            return;
+        }
+
+        refusals.retain(|refused| round.position(refused.member).is_none());
+        let Some(again_at) = self.recheck(now, id, &refusals, out) else {
+            self.end_without_run(now, id, reason, out);
+            return;
+        };
+        self.give_up(now, id, reason, out);
+        if self.tasks.get(&id).is_some_and(|task| matches!(task.phase, Phase::Waiting)) {
+            self.await_recheck(id, again_at);
         }
     }
 
@@ -174,10 +218,7 @@ impl Origin {
             };
             let is_unsuitable = |one: &Ranked| round.decline_of(one).is_some_and(is_final);
             if round.candidates.iter().all(is_unsuitable) && !reason.code.is_retryable() {
-                match self.shortage(now, id, Some(&reason)) {
-                    Some(shortage) => self.give_up(now, id, shortage, out),
-                    None => self.end_without_run(now, id, reason, out),
-                }
+                self.on_all_unsuitable(now, id, reason, out);
             } else if !self.ask_for_less(now, id, out) {
                 self.give_up(now, id, reason, out);
             }

@@ -162,6 +162,8 @@ pub struct Task {
     pub shortage: Option<super::returning::Shortage>,
     /// Once regions were asked which of its inputs they have: those whose replies it waits for.
     pub sought: Option<BTreeSet<MemberId>>,
+    /// Its wait for regions to confirm the digests by which it has no candidate.
+    pub recheck: Option<super::rechecking::Recheck>,
     /// Whether its custodians changed in this incarnation. A region asked earlier knows only the previous ones.
     pub custodians_changed: bool,
     /// The current start estimate while it waits.

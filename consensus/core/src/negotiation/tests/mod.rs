@@ -26,6 +26,7 @@ mod preferences;
 mod pricing;
 mod quotes;
 mod random;
+mod rechecking;
 mod scenarios;
 mod shared;
 mod silence;
