@@ -1,8 +1,8 @@
 //! The composition root: starts the node's parts in order and stops them in reverse.
 //!
 //! ```text
-//! data folder + lock -> clock -> keys, membership -> records -> signer -> mesh (gate closed) -> registry
-//!   -> features (the first opens the gate) -> HTTP -> node.json                         SIGTERM: the reverse order
+//! data folder + lock -> clock -> listener, node.json -> keys, membership -> records -> signer -> mesh (gate closed)
+//!   -> registry -> features (the first opens the gate) -> API                           SIGTERM: the reverse order
 //! ```
 //!
 //! `App` exists only during the start. It has what all features build on, and is passed to each function that
@@ -21,6 +21,7 @@ pub(crate) mod dictionary;
 pub(crate) mod features;
 pub mod gossip;
 mod health;
+mod listener;
 mod logging;
 mod machine_metrics;
 mod orders;
@@ -41,6 +42,7 @@ use consensus_raft::{RegistryHandle, RegistryOptions, StartError, TimerFloor};
 use consensus_registry::genesis::FOUNDER_RAFT_ID;
 use consensus_store::Records;
 use cpi::ids::MemberId;
+use listener::Listener;
 use node_access::Access;
 use node_api::auth::ApiKey;
 use node_api::node_file::{NodeFile, Published};
@@ -52,6 +54,7 @@ use node_config::{Config, Loaded};
 use node_http::server::HttpServer;
 use node_http::state::ReadinessCheck;
 use node_http::state::{AppState, ReadinessChecks};
+use node_http::status::{StartWait, StatusHandle};
 use node_identity::{Identity, Signer};
 use node_membership::first_start::{self, FirstStart};
 use node_membership::join::Membership;
@@ -112,6 +115,13 @@ pub struct Node {
 
 /// How long requests in flight may take when the other node is about to become active, or has.
 const SWITCH_GRACE: Duration = Duration::from_millis(200);
+
+const MIGRATION_SHOWN_AFTER: Duration = Duration::from_secs(10);
+const MIGRATION: StartWait = StartWait {
+    name: "migration",
+    subject: "the conversion of its records from an earlier release",
+    next_step: "Let it finish. The node's log shows its progress.",
+};
 
 /// A starting node: what every feature builds on, and what the features before it have added.
 struct App {
@@ -229,7 +239,15 @@ impl Node {
             None => open_folder(config)?,
         };
         let clock = open_clock(&folder);
-        migrate_records(config, &folder, &standby).await?;
+
+        // If the start fails or is abandoned, the tasks that already run must end.
+        let abandoned = stop.clone().drop_guard();
+
+        // A folder that holds no node gets no files.
+        Membership::load(folder.path())?;
+        let status = StatusHandle::default();
+        let listener = Listener::open(config, status.clone(), is_paired, &stop).await?;
+        migrate_records(config, &folder, &standby, &status).await?;
 
         // Only now does the folder have the defaults that a migration keeps, here or at the pair's other node.
         let config = loaded.with_kept_defaults()?.config;
@@ -260,7 +278,7 @@ impl Node {
         background::spawn("ballast", ballast.keep(stop.clone()));
 
         let mesh = start_mesh(&config, &identity, &membership, &late).await?;
-        let registry = start_registry(&config, &identity, &signer, &mut membership, &mesh).await?;
+        let registry = start_registry(&config, &identity, &signer, &mut membership, &mesh, &status).await?;
         first_start.finish().context("removing the first-start marker")?;
         late.registry.serve_registry(registry.clone());
         let mut app = App {
@@ -285,8 +303,7 @@ impl Node {
             is_first_start,
             stored_billing: None,
         };
-        // If the start fails or is abandoned, the tasks that already run must end.
-        let abandoned = app.stop.clone().drop_guard();
+        app.provide(status);
         app.provide(clock);
         app.provide(app.disk.clone());
         app.provide(standby.clone());
@@ -305,17 +322,16 @@ impl Node {
             .context("reading the stored responses for idempotency keys")?;
         state.set_extensions(app.extensions);
         let api = node_standby::routes::guard(crate::http::router(state.clone()), standby.clone());
-        let http = node_http::server::serve_selected(state.limits().clone(), api).await?;
+        let http = &listener.http;
         standby.set_http_address(http.address());
         if let Some(certificate) = http.certificate() {
             machine_metrics::watch_certificate(state.metrics(), certificate.expiry());
         }
-        let ca_file = shown_certificate(&config, &http, &stop)?;
         let addresses = announced(&config, &mesh.listening());
-        let api = (&http, ca_file.clone());
-        let ticket_listener = tickets::serve(&config, &state, &tickets, api, addresses, &mesh).await?;
-        let service_listener = serve_services(&gateway_listen, gateway, &http)?;
-        let published = publish(&config, &http, mesh.listening(), ca_file)?;
+        let served = (http, listener.ca_file.clone());
+        let ticket_listener = tickets::serve(&config, &state, &tickets, served, addresses, &mesh).await?;
+        let service_listener = serve_services(&gateway_listen, gateway, http)?;
+        let (http, published) = listener.finish(&config, mesh.listening(), Box::new(api))?;
         tracing::info!(
             %region, member = %membership.member, federation = membership.genesis.name, http = http.url(),
             elapsed_ms = began.elapsed().as_millis() as u64, "the node is up"
@@ -392,19 +408,30 @@ fn open_folder(config: &Config) -> anyhow::Result<(Arc<DataFolder>, Standby)> {
 
 /// Converts records of an earlier format. That has a thread of its own, so that systemd is notified in time and signals
 /// are handled.
-async fn migrate_records(config: &Config, folder: &Arc<DataFolder>, standby: &Standby) -> anyhow::Result<()> {
+async fn migrate_records(
+    config: &Config,
+    folder: &Arc<DataFolder>,
+    standby: &Standby,
+    status: &StatusHandle,
+) -> anyhow::Result<()> {
     let records = config.records_dir();
     let lock = Arc::clone(folder);
     let standby = standby.clone();
     let configured = node_migrate::Configured { has_unencrypted_schedule: config.backup.lacks_recipient() };
 
-    let migrated = node_telemetry::spawn::spawn_blocking(move || {
+    let mut migrated = node_telemetry::spawn::spawn_blocking(move || {
         // The thread outlives a start that is abandoned.
         let _lock = lock;
         let _no_stream = standby.exclude_streams();
         node_migrate::migrate(&records, node_api::time::now(), configured)
     });
-    migrated.await?.context("migrating the node's records")?;
+
+    // Records that need no conversion are only opened.
+    let migrated = match tokio::time::timeout(MIGRATION_SHOWN_AFTER, &mut migrated).await {
+        Ok(migrated) => migrated,
+        Err(_) => status.during(MIGRATION, migrated).await,
+    };
+    migrated?.context("migrating the node's records")?;
     Ok(())
 }
 
@@ -446,6 +473,7 @@ async fn start_registry(
     signer: &Signer,
     membership: &mut Membership,
     mesh: &MeshHandle,
+    status: &StatusHandle,
 ) -> anyhow::Result<RegistryHandle> {
     let transport = Arc::new(MeshTransport::new(mesh.clone()));
     let options = |membership: &Membership| RegistryOptions {
@@ -470,7 +498,8 @@ async fn start_registry(
             tracing::warn!(raft_id, dir = %dir.display(), "the Raft log is lost; requesting a new Raft id");
             // The records may come from a backup.
             signer.skip_used_sequences()?;
-            membership.raft_id = parts::renew_raft_id(config, signer, membership, mesh, &transport).await?;
+            let renewal = parts::renew_raft_id(config, identity, signer, membership, mesh, &transport, status);
+            membership.raft_id = Box::pin(renewal).await?;
             membership.roster = mesh.roster();
             membership.store(&config.data.dir)?;
             tracing::info!(raft_id = membership.raft_id, "starting an empty replica with a new Raft id");
@@ -491,15 +520,15 @@ fn announced(config: &Config, listening: &[String]) -> Vec<String> {
     if beyond.is_empty() { listening.to_vec() } else { beyond }
 }
 
-fn publish(
+fn node_file(
     config: &Config,
     http: &HttpServer,
     mesh: Vec<String>,
     ca_file: Option<PathBuf>,
-) -> anyhow::Result<Published> {
+) -> anyhow::Result<NodeFile> {
     let tls_cert = ca_file.as_ref().map(|_| std::path::absolute(&config.http.tls_cert)).transpose()?;
     let (vault, vault_key) = config.vault_files();
-    let file = NodeFile {
+    Ok(NodeFile {
         region: config.region.name.to_string(),
         pid: std::process::id(),
         started_at: timestamp().to_string(),
@@ -513,8 +542,7 @@ fn publish(
         vault_key: std::path::absolute(vault_key)?,
         passes_dir: std::path::absolute(config.passes_dir())?,
         plugin_address: config.plugin_address(),
-    };
-    file.publish().context("writing node.json")
+    })
 }
 
 /// Maintains a copy of the certificate being served, for local clients. The configured file may already hold one that

@@ -10,6 +10,7 @@ use node_api::alerts::AffectedTask;
 use node_api::hosts::{HostPart, HostState};
 use node_api::storage::FULL_STORE_ADVICE;
 use node_api::workers::WORKERS_BACKEND;
+use node_http::status::StatusHandle;
 use node_mesh::MeshHandle;
 use node_storage::disk::DiskSpace;
 use node_tasks::negotiation::ProviderRun;
@@ -35,6 +36,7 @@ pub(super) struct HealthMonitor {
     pub records: Records,
     pub disk: DiskSpace,
     pub supervisor: Supervisor,
+    pub status: StatusHandle,
     /// How long a loss must last to open an alert. Twice this closes one.
     pub delay: Duration,
 }
@@ -72,6 +74,13 @@ impl HealthMonitor {
     }
 
     async fn federation(&self) {
+        // A node that the members refuse reaches none of them, and has an alert of its own.
+        if self.status.refusals().proven.is_some() {
+            self.report("region_lost", self.delay, None);
+            self.report("quorum_lost", self.delay, None);
+            return;
+        }
+
         let Ok(absent) = self.placement.negotiation.inspect(|machine| machine.absent_members()).await else { return };
         let (members, mut lost) = (self.placement.members.load(), Vec::new());
         for (&member, known) in members.iter() {

@@ -3,16 +3,18 @@
 
 use async_trait::async_trait;
 use consensus_raft::{RegistryHandle, RegistryStatus};
+use consensus_registry::Command;
 use consensus_registry::command::MemberUpdate;
 use consensus_registry::propose_error::ProposeError;
-use consensus_registry::{Command, Standing};
 use cpi::ids::MemberId;
 use node_api::system::Check;
 use node_config::Config;
 use node_http::state::ReadinessCheck;
-use node_identity::Signer;
+use node_http::status::{StartWait, StatusHandle};
+use node_identity::{Identity, Signer};
 use node_membership::join::{Membership, RosterSeed};
 use node_membership::roster::Members;
+use node_membership::status::{Signers, StatusClient};
 use node_membership::witness::Witness;
 use node_mesh::{MeshHandle, StreamClass};
 use node_registry::client::LiveRegistry;
@@ -34,6 +36,13 @@ use tokio_util::sync::CancellationToken;
 const ANNOUNCE_PAUSE: Duration = Duration::from_secs(2);
 /// Commit timeout for an update of this member's addresses or Raft id.
 const ANNOUNCE_WAIT: Duration = Duration::from_secs(10);
+
+const QUORUM: StartWait = StartWait {
+    name: "quorum",
+    subject: "a quorum of the registry's voters, which must give it a new Raft id",
+    next_step: "Check that the other members' nodes run and can be reached. If this node was the only voter, or most voters \
+                are lost for good, stop it and run `causeway registry recover`.",
+};
 
 /// This program's version as other members see it. The commit follows a plus sign if the build knows it.
 pub(crate) fn version() -> String {
@@ -124,10 +133,12 @@ pub(super) async fn announce(
 /// No other member is known, or the registry refuses.
 pub(super) async fn renew_raft_id(
     config: &Config,
+    identity: &Identity,
     signer: &Signer,
     membership: &Membership,
     mesh: &MeshHandle,
     transport: &MeshTransport,
+    status: &StatusHandle,
 ) -> anyhow::Result<u64> {
     let left = RegistryHandle::last_roster(&config.registry_dir());
     let seeds: Vec<RosterSeed> = match left.iter().filter_map(RosterSeed::of).collect::<Vec<_>>() {
@@ -143,14 +154,29 @@ pub(super) async fn renew_raft_id(
              restore`. If this is its only member, run `causeway registry recover` after restoring"
         );
     }
-    mesh.set_roster(seeds);
-    // The registry treats a request that names an outdated id as a retry and returns the current id, which an earlier
-    // restore of the same backup may have voted with. Giving up that one too yields an id that was never used.
-    let current = tokio::select! {
-        current = replace_raft_id(membership.raft_id, signer, transport, &others) => current?,
-        never = Box::pin(reclaim_transport_key(Witness::new(config.clone()))) => match never {},
+    mesh.set_roster(seeds.clone());
+
+    let renewal = async {
+        // The registry treats a request that names an outdated id as a retry and returns the current id, which an earlier
+        // restore of the same backup may have voted with. Giving up that one too yields an id that was never used.
+        let current = tokio::select! {
+            current = replace_raft_id(membership.raft_id, signer, transport, &others) => current?,
+            never = Box::pin(reclaim_transport_key(Witness::new(config.clone()))) => match never {},
+        };
+        replace_raft_id(current, signer, transport, &others).await
     };
-    replace_raft_id(current, signer, transport, &others).await
+
+    let client = StatusClient::new(config, membership, identity);
+    let signers = crate::cli::open_state(&config.data.dir).map(|(_, reader)| Signers::of(&reader, membership.member));
+    let signers = signers.unwrap_or_default();
+    tokio::select! {
+        renewed = status.during(QUORUM, renewal) => return renewed,
+        () = Box::pin(client.until_refused(&seeds, &signers, status)) => {}
+    }
+
+    // The process stays, so that its status can be read. It only stops dialling.
+    mesh.set_roster(Vec::new());
+    std::future::pending().await
 }
 
 /// Peers refuse a node that was restored from a backup taken before a takeover, until it has reclaimed the region.
@@ -176,12 +202,9 @@ async fn replace_raft_id(
         match RegistryHandle::renew(transport, others, &envelope, ANNOUNCE_WAIT).await {
             Ok(raft_id) => return Ok(raft_id),
             Err(ProposeError::Rejected(error)) => anyhow::bail!("the registry refused a new Raft id: {error}"),
-            Err(error) if attempts % 30 == 2 => tracing::warn!(
-                %error,
-                "waiting for a new Raft id: the other members are unreachable, have no quorum, or refuse this node's keys. \
-                 If the keys were rotated after the backup, restore a newer one. If this node was the only voter, or most \
-                 voters are lost, stop it and run `causeway registry recover`"
-            ),
+            Err(error) if attempts % 30 == 2 => {
+                tracing::warn!(%error, "waiting for {}. {}", QUORUM.subject, QUORUM.next_step);
+            }
             Err(error) => tracing::debug!(%error, "new Raft id not committed yet; will retry"),
         }
         attempts += 1;
@@ -189,10 +212,9 @@ async fn replace_raft_id(
     }
 }
 
-/// The registry is ready once this node's own record is applied here and a leader is known, unless it was expelled.
+/// The registry is ready once this node's own record is applied here and a leader is known.
 pub(super) struct RegistryReady {
     pub registry: RegistryHandle,
-    pub members: Members,
     pub me: MemberId,
 }
 
@@ -201,11 +223,11 @@ impl ReadinessCheck for RegistryReady {
     async fn check(&self) -> Check {
         let status = self.registry.status();
         let freshness = status.freshness;
-        let standing = self.members.borrow().iter().find(|one| one.member == self.me).map(|one| one.standing);
-        let fault = expulsion(standing).or_else(|| replica_fault(&status));
+        let fault = replica_fault(&status);
         let known = self.registry.reader().member(self.me).is_some();
         let record = if known { "is" } else { "is not yet" };
-        let leader = freshness.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
+        let leader =
+            freshness.leader.map_or_else(|| "none (waiting for a quorum)".to_owned(), |leader| leader.to_string());
         Check {
             name: "registry".to_owned(),
             ok: known && freshness.leader.is_some() && fault.is_none(),
@@ -217,12 +239,6 @@ impl ReadinessCheck for RegistryReady {
             }),
         }
     }
-}
-
-/// Describes this member's expulsion and its remedy, if it was expelled.
-fn expulsion(standing: Option<Standing>) -> Option<String> {
-    let message = "this member was expelled; to take part again, join with a new invitation and an empty data folder";
-    (standing == Some(Standing::Expelled)).then(|| message.to_owned())
 }
 
 /// Describes a fault of the local replica and its remedy, if there is a fault.
@@ -315,12 +331,6 @@ pub(super) async fn follow_dictionary(
 mod tests {
     use super::*;
     use consensus_raft::{Freshness, Role};
-
-    #[test]
-    fn only_an_expelled_member_is_not_ready() {
-        assert!(expulsion(Some(Standing::Expelled)).is_some_and(|fault| fault.contains("new invitation")));
-        assert_eq!([None, Some(Standing::Active), Some(Standing::Suspended)].map(expulsion), [None, None, None]);
-    }
 
     #[test]
     fn a_diverged_or_stopped_replica_reports_the_remedy() {

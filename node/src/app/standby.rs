@@ -1,6 +1,6 @@
 //! The node's life as one of a pair: waiting as the standby, and connecting the running region to the pair.
 
-use super::{App, announced, parts, publish, shown_certificate};
+use super::{App, announced, node_file, parts, shown_certificate};
 use anyhow::Context as _;
 use async_trait::async_trait;
 use node_alerts::{Alerts, Fault};
@@ -70,7 +70,8 @@ pub(super) async fn until_active(config: &Config, standby: &Standby) -> anyhow::
     if let Some(host) = own_host.filter(|_| standby.is_demoted()) {
         node_supply::plugins::serve_added_gateway_at(config, &host).context("recording this machine's host")?;
     }
-    let published = publish(config, &http, Vec::new(), shown_certificate(config, &http, &stop)?)?;
+    let file = node_file(config, &http, Vec::new(), shown_certificate(config, &http, &stop)?)?;
+    let published = file.publish().context("writing node.json")?;
     tracing::info!(region = %config.region.name, http = http.url(), role = standby.status().role, "the node is waiting");
     super::systemd::notify();
     tokio::select! {

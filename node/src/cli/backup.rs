@@ -186,9 +186,11 @@ pub async fn backup(arguments: BackupArgs, context: &Context) -> Result<Exit, Cl
         None => online(&arguments, target, context).await?,
         Some(file) => {
             let config = node_config::load(Some(file), &arguments.set)?.config;
+            context.check_selected(&config.data.dir, config.region.name.as_str())?;
             if NodeFile::read(&config.node_file()).is_ok_and(|node| node.is_alive()) {
                 online(&arguments, target, &context.on(&config.data.dir)).await?
             } else {
+                context.check_local()?;
                 offline(&arguments, target, file, &config, context)?
             }
         }
@@ -408,19 +410,6 @@ async fn warn_of_lost_datasets(context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Refuses a `--data-dir` that is not the folder from which the configuration would start the node.
-fn check_data_dir(selected: &Path, configured: &Path) -> Result<(), CliError> {
-    if std::path::absolute(selected)? == std::path::absolute(configured)? {
-        return Ok(());
-    }
-
-    let selected = selected.display();
-    Err(CliError::Usage {
-        message: format!("--data-dir is {selected}, but the configuration's data.dir is {}", configured.display()),
-        hint: Some(format!("to restore to {selected}, pass --set data.dir={selected}; otherwise leave out --data-dir")),
-    })
-}
-
 /// Restores a backup, or only verifies it.
 pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliError> {
     let file = arguments.file.as_ref().ok_or_else(|| CliError::usage("name the backup to restore"))?;
@@ -434,6 +423,8 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
         warn_of_missing(&contents, context);
         return Ok(Exit::Ok);
     };
+    context.check_local()?;
+
     // The backup's configuration gets its final name only after the checksum has been verified.
     let cannot_write = || format!("cannot write {}", config_file.display());
     let mut from_backup = None;
@@ -446,9 +437,7 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
     }
     let source = from_backup.as_ref().map_or(config_file.as_path(), |partial| partial.path());
     let config = node_config::load(Some(source), &arguments.set)?.config;
-    if let Some(selected) = context.selected_data_dir() {
-        check_data_dir(selected, &config.data.dir)?;
-    }
+    context.check_selected(&config.data.dir, config.region.name.as_str())?;
 
     let options =
         RestoreOptions { is_rewinding: arguments.rewind, allows_missing: arguments.allow_missing, is_drill: false };

@@ -36,6 +36,8 @@ pub(super) fn make(arguments: &BackupArgs, context: &Context) -> Result<Exit, Cl
     };
 
     let config = node_config::load(Some(file), &[])?.config;
+    context.check_local()?;
+    context.check_selected(&config.data.dir, config.region.name.as_str())?;
     if !config.backup.recipient.is_empty() {
         node_cli::confirm("Replace `backup.recipient`, whose key will then open none of the backups", arguments.yes)?;
     }

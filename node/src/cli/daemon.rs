@@ -120,14 +120,17 @@ pub struct JoinArgs {
 }
 
 impl NodeArgs {
-    /// Loads and validates the configuration.
-    pub(super) fn load(&self) -> Result<Loaded, CliError> {
-        Ok(node_config::load(self.config.as_deref(), &self.set)?)
+    /// Loads and validates the configuration. Refuses global options that select another node.
+    pub(super) fn load(&self, context: &Context) -> Result<Loaded, CliError> {
+        let loaded = node_config::load(self.config.as_deref(), &self.set)?;
+        context.check_local()?;
+        context.check_selected(&loaded.config.data.dir, loaded.config.region.name.as_str())?;
+        Ok(loaded)
     }
 
     /// Like `load`, and refuses a country that is not the city's, because admission fixes it in the registry.
-    fn load_for_admission(&self) -> Result<Config, CliError> {
-        let loaded = self.load()?;
+    fn load_for_admission(&self, context: &Context) -> Result<Config, CliError> {
+        let loaded = self.load(context)?;
         match loaded.country_problem() {
             Some(problem) => Err(node_config::ConfigError::Refused { problems: vec![problem] }.into()),
             None => Ok(loaded.config),
@@ -151,8 +154,8 @@ impl JoinArgs {
 }
 
 /// Runs the node.
-pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
-    let mut loaded = arguments.load()?;
+pub fn node(arguments: &NodeArgs, context: &Context) -> Result<Exit, CliError> {
+    let mut loaded = arguments.load(context)?;
     let unchosen = unchosen_folder(&loaded);
     let mismatch = loaded.country_problem();
     loaded.config.source_file = loaded.file.clone();
@@ -237,7 +240,7 @@ fn enterprises_of(config: &Config) -> Vec<String> {
 
 /// Founds a federation.
 pub fn init(arguments: &InitArgs, context: &Context) -> Result<Exit, CliError> {
-    let config = arguments.node.load_for_admission()?;
+    let config = arguments.node.load_for_admission(context)?;
     let given = &arguments.enterprises;
     let known = if given.is_empty() { enterprises_of(&config) } else { given.clone() };
     let enterprises = codes_or_issued(&known, Some(config.region.name.as_str()));
@@ -277,7 +280,7 @@ pub fn join(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliError> {
 
 /// Joins a federation, using the caller's runtime.
 pub async fn join_async(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliError> {
-    let config = arguments.node.load_for_admission()?;
+    let config = arguments.node.load_for_admission(context)?;
     let token = arguments.token()?;
     let folder = DataFolder::open(&config.data.dir).map_err(folder)?;
     let joiner =

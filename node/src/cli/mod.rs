@@ -16,6 +16,7 @@ mod standby;
 mod tests;
 
 pub(crate) use daemon::announced;
+pub(crate) use registry::open_state;
 
 use clap::{Parser, Subcommand};
 use node_cli::program::{self, UserVerb};
@@ -215,7 +216,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
     match command {
         Command::User(verb) => verb.run(context),
         Command::Setup(arguments) => setup::run(*arguments, context),
-        Command::Node(arguments) => daemon::node(&arguments),
+        Command::Node(arguments) => daemon::node(&arguments, context),
         Command::Init(arguments) => daemon::init(&arguments, context),
         Command::Member(MemberCommand::Join(arguments)) => daemon::join(&arguments, context),
         Command::Backup(arguments) if arguments.new_key => backup_key::make(&arguments, context),

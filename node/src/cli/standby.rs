@@ -45,7 +45,7 @@ pub(super) fn run(command: StandbyCommand, context: &Context) -> Result<Exit, Cl
 }
 
 fn join(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliError> {
-    let config = &arguments.node.load()?.config;
+    let config = &arguments.node.load(context)?.config;
     let admission = match (&arguments.from, arguments.token.as_deref(), arguments.token_file.as_deref()) {
         (Some(address), ..) => Admission::unattended(address, &config.standby),
         (None, Some(token), _) if token != "-" => Admission::invited(token),

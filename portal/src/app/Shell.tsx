@@ -13,6 +13,7 @@ import { Status } from '@/ui/Status';
 import { Boundary } from './Boundary';
 import { helpFor } from './manual';
 import { listed, Navigation } from './Navigation';
+import { NodeStatus } from './NodeStatus';
 import { Preferences } from './Preferences';
 import { SECTIONS } from './sections';
 
@@ -112,6 +113,7 @@ export function Shell(): ReactNode {
           />
         </header>
         {!online && <Alert className="offline" banner type="warning" title={t.lost} />}
+        <NodeStatus />
         <main id="content" tabIndex={-1}>
           {/* The key replaces the old page at once, so that it cannot be clicked while the next one loads. */}
           <Boundary key={pathname}>

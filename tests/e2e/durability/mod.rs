@@ -12,3 +12,4 @@ mod only_copies;
 mod outages;
 mod recovery;
 mod standby;
+mod status;

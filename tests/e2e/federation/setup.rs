@@ -168,6 +168,10 @@ fn setup_can_be_repeated_and_never_replaces_a_set_up() {
     let token = founder.read("b.token");
     founder.expect(0, &format!("{found} --start --invite b"), "");
     assert!(founder.expect(5, &founder.setup("--found --name other --city Paris"), "").contains("--name differs"));
+    for unmet in ["--federation other", "--enterprise C91110108MA00CP019A"] {
+        founder.expect(5, &format!("{found} {unmet}"), "");
+    }
+    founder.expect(2, &format!("{found} --region other"), "");
     founder.expect(5, &founder.setup("--found --name a --city Paris --config second.toml"), "");
     assert_eq!((founder.read("node.toml"), founder.read("data/membership.json")), written);
     assert_eq!(founder.read("b.token"), token);
@@ -226,6 +230,7 @@ fn setup_schedules_backups_only_once_the_operator_has_their_key() {
     assert!(output.status.success() && printed.matches("Paste the key").count() == 2, "{printed}");
     assert!(!printed.contains(secret));
 
+    assert!(machine.expect(5, &format!("{setup} --print-backup-key"), "").contains("no key to print"));
     machine.expect(0, &machine.setup("--start"), "");
     let names =
         || machine.path("nas").read_dir().unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());

@@ -59,6 +59,20 @@ impl Drop for Published {
     }
 }
 
+impl Published {
+    /// Leaves the file in the data folder when this is dropped.
+    pub fn keep_in_data_folder(&mut self) {
+        self.paths.retain(|path| !path.ends_with("node.json"));
+    }
+
+    /// Rewrites the files of the same process, without a moment in which they are missing.
+    pub fn replace(mut self, file: &NodeFile) -> std::io::Result<Self> {
+        let published = file.publish()?;
+        self.paths.clear();
+        Ok(published)
+    }
+}
+
 impl NodeFile {
     /// Writes both files.
     ///

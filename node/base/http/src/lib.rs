@@ -23,6 +23,7 @@ pub mod middleware;
 pub mod refusals;
 pub mod server;
 pub mod state;
+pub mod status;
 pub mod stream;
 pub mod system;
 pub mod task_lookup;

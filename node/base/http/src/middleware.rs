@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Paths that need no authentication.
-pub const OPEN_PATHS: &[&str] = &["/livez", "/readyz", "/metrics", "/version", "/v1/openapi.json"];
+pub const OPEN_PATHS: &[&str] = &["/livez", "/readyz", "/metrics", "/version", "/v1/status", "/v1/openapi.json"];
 
 /// Reads that use POST because their input does not fit in a query string. They are exempt from the write rate limit.
 const POSTED_READS: &[&str] = &[

@@ -98,6 +98,12 @@ pub async fn serve_selected(
     start(&limits.listen, certificate, Arc::new(select))
 }
 
+/// Passes a request that one router has received to another.
+pub async fn forward(mut router: Router, request: Request) -> axum::response::Response {
+    let Ok(response) = router.call(request).await;
+    response
+}
+
 fn start(
     text: &str,
     certificate: Option<Certificate>,

@@ -3,10 +3,11 @@
 use crate::extract::Json;
 use crate::middleware::OwnBody;
 use crate::state::AppState;
+use crate::status::StatusHandle;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use node_api::system::{Readiness, Version};
+use node_api::system::{NodeStatus, Readiness, Version};
 use node_telemetry::spawn::spawn_blocking;
 use utoipa_axum::router::OpenApiRouter;
 
@@ -23,12 +24,23 @@ pub async fn livez() -> &'static str {
         (status = 200, description = "Ready", body = Readiness),
         (status = 503, description = "Not ready; see the failed checks", body = Readiness)))]
 pub async fn readyz(State(state): State<AppState>) -> Response {
-    let checks = state.readiness().await;
-    let ready = checks.iter().all(|check| check.ok);
-    let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let mut response = (status, Json(Readiness { ready, checks })).into_response();
+    let readiness = readiness_of(&state).await;
+    let code = if readiness.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let mut response = (code, Json(readiness)).into_response();
     response.extensions_mut().insert(OwnBody);
     response
+}
+
+/// The node's status: serving, waiting for something, keys retired, or expelled. It responds throughout the start.
+#[utoipa::path(get, path = "/v1/status", tag = "node", security(()),
+    responses((status = 200, description = "The status", body = NodeStatus)))]
+pub async fn status(State(state): State<AppState>) -> Json<NodeStatus> {
+    Json(readiness_of(&state).await.status)
+}
+
+async fn readiness_of(state: &AppState) -> Readiness {
+    let checks = state.readiness().await;
+    state.extension::<StatusHandle>().cloned().unwrap_or_default().running(checks)
 }
 
 /// Metrics in the OpenMetrics text format.
@@ -62,5 +74,5 @@ pub async fn openapi(State(state): State<AppState>) -> Response {
 
 /// The routes of health, metrics, version and the OpenAPI document.
 pub fn router() -> OpenApiRouter<AppState> {
-    crate::routes![livez => Open, readyz => Open, metrics => Open, version => Open, openapi => Open]
+    crate::routes![livez => Open, readyz => Open, status => Open, metrics => Open, version => Open, openapi => Open]
 }

@@ -15,6 +15,7 @@ pub mod roster;
 pub mod rotation;
 pub mod routes;
 pub mod service;
+pub mod status;
 pub mod witness;
 
 pub use epochs::superseded::check_not_superseded;

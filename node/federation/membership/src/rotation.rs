@@ -151,7 +151,6 @@ impl KeyRotation {
     /// Performs the steps of rotations until `stop` is cancelled. Run it once per node.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let rotate = async {
-            self.report_retired_keys();
             if self.retiring.load(Ordering::Acquire) {
                 self.retry(|| self.retire()).await;
                 self.retiring.store(false, Ordering::Release);
@@ -165,17 +164,6 @@ impl KeyRotation {
             self.parts.restart.cancel();
         };
         stop.run_until_cancelled(rotate).await;
-    }
-
-    /// Explains the failures that follow if a backup from before a rotation was restored over the key files.
-    fn report_retired_keys(&self) {
-        let (reader, key) = (self.parts.registry.reader(), self.parts.signer.public_key());
-        if reader.is_retired_key(&key) {
-            tracing::error!(
-                "this node's keys were retired, so the members refuse it: restore `keys/` from a backup made after the last \
-                 rotation, or join again as a new member"
-            );
-        }
     }
 
     /// Repeats `step` until it succeeds. Its errors say what the rotation is waiting for.

@@ -23,7 +23,7 @@ use node_api::identifiers::RegistryStatusView;
 use node_api::members::MemberView;
 use node_api::node_file::NodeFile;
 use node_api::storage::{ENGINE_ADVICE, EngineView, FULL_STORE_ADVICE, StorageView};
-use node_api::system::{Readiness, Version};
+use node_api::system::{NodeState, NodeStatus, Readiness, START_CHECK, Version};
 use node_config::Config;
 use serde::Serialize;
 use serde_json::json;
@@ -317,6 +317,12 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
     }
     match client.readiness().await.and_then(Reply::<Readiness>::parse) {
         Ok(readiness) => {
+            check_status(findings, &readiness.status);
+
+            // The other checks would fail for the same cause, and suggest the wrong fixes.
+            if readiness.status.is_refused() || readiness.checks.iter().any(|check| check.name == START_CHECK) {
+                return;
+            }
             for check in &readiness.checks {
                 // A standby fails this check by design.
                 let is_ok = check.ok || check.name == "role";
@@ -391,8 +397,17 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
     }
 }
 
-/// Checks this node's membership. An expelled node sees all peers as away, which would otherwise look like a firewall
-/// problem.
+fn check_status(findings: &mut Findings, status: &NodeStatus) {
+    let is_well = status.state == NodeState::Serving || status.waiting_for.as_deref() == Some("role");
+    let (ok, fix) = match (is_well, status.claims.is_empty()) {
+        (true, true) => (Some(true), ""),
+        (true, false) => (None, "ask that region's operator why it refuses this node"),
+        (false, _) => (Some(false), status.next_step.as_str()),
+    };
+    findings.add("status", ok, status.to_string(), fix);
+}
+
+/// Checks this node's membership.
 fn check_membership(findings: &mut Findings, members: &[MemberView]) {
     let Some(own) = members.iter().find(|member| member.connection == "self") else { return };
     let (ok, mend) = match own.state.as_str() {

@@ -68,6 +68,7 @@ pub mod resource;
 pub mod results;
 pub mod scheduling;
 pub mod secret;
+mod selection;
 pub mod service;
 mod service_address;
 pub mod service_key;
@@ -160,6 +161,8 @@ pub struct Context {
     wanted: Wanted,
     selector: signin::Selector,
     region_flag: Option<String>,
+    /// `--addr` or `--context`, if one was given.
+    remote_flag: Option<&'static str>,
     timeout: Option<Duration>,
     project: Option<String>,
 }
@@ -168,6 +171,7 @@ impl Context {
     /// Builds the context from the global options and the environment.
     pub fn new(global: Global) -> Self {
         Self {
+            remote_flag: global.addr.as_ref().map(|_| "--addr").or(global.context.as_ref().map(|_| "--context")),
             output: Output {
                 format: global.format,
                 quiet: global.quiet,

@@ -18,6 +18,7 @@ use node_api::members::{
     LocationRequest, LocationView, MemberView,
 };
 use node_api::proposals::ProposalKind;
+use node_api::system::Readiness;
 use serde::Serialize;
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -192,6 +193,16 @@ fn approvals(text: &str) -> Result<u32, &'static str> {
     text.parse().map(ApprovalRule::encoded)
 }
 
+/// Shows why the other members appear to be away, if they refuse this node.
+async fn warn_of_refusals(client: &crate::Client, output: &crate::output::Output) {
+    let Ok(readiness) = client.readiness().await.and_then(crate::Reply::<Readiness>::parse) else { return };
+
+    let status = &readiness.status;
+    if status.is_refused() || !status.claims.is_empty() {
+        output.say(format!("warning: {status}. {}", status.next_step).trim_end());
+    }
+}
+
 /// Runs a subcommand.
 pub async fn run(command: MemberCommand, context: &Context) -> Result<Exit, CliError> {
     let client = context.client()?;
@@ -204,6 +215,7 @@ pub async fn run(command: MemberCommand, context: &Context) -> Result<Exit, CliE
 
             let columns = votes::add_voting(&client, output, &mut page).await;
             output.list(&page, &columns, "id")?;
+            warn_of_refusals(&client, output).await;
         }
         MemberCommand::Get { member } => {
             let mut answer = client.get(&format!("/v1/members/{}", encode(&member)), Vec::new()).await?;

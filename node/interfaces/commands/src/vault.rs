@@ -60,7 +60,12 @@ pub struct WhichVault {
 impl WhichVault {
     fn open(&self, context: &Context) -> Result<Vault, CliError> {
         let (vault, key) = match &self.config {
-            Some(file) => node_config::load(Some(file), &[])?.config.vault_files(),
+            Some(file) => {
+                let config = node_config::load(Some(file), &[])?.config;
+                context.check_local()?;
+                context.check_selected(&config.data.dir, config.region.name.as_str())?;
+                config.vault_files()
+            }
             None => {
                 let node = context.target()?.node.ok_or_else(|| CliError::Usage {
                     message: "the vault is stored on the node's machine".to_owned(),

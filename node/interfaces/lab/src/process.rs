@@ -5,6 +5,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use node_api::auth::read_key;
 use node_api::node_file::NodeFile;
+use node_api::system::START_CHECK;
 use node_commands::client::Client;
 use node_commands::find::Target;
 use serde_json::Value;
@@ -116,7 +117,7 @@ impl NodeProcess {
         Client::new(target, timeout).map_err(|error| anyhow!("{error}"))
     }
 
-    /// Waits until the node responds to HTTP requests. It may not be ready yet.
+    /// Waits until the node's API is up. It may not be ready yet.
     ///
     /// # Errors
     /// Fails if the node exits or `limit` passes. The error includes the tail of its log.
@@ -124,7 +125,7 @@ impl NodeProcess {
         let begin = Instant::now();
         loop {
             if let Ok(client) = self.client(Duration::from_secs(30))
-                && client.readiness().await.is_ok()
+                && client.readiness().await.is_ok_and(|state| state["checks"][0]["name"] != START_CHECK)
             {
                 return Ok(client);
             }

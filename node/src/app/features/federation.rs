@@ -11,6 +11,7 @@ use node_membership::location::report_mismatch;
 use node_membership::proposals::{ProposalDriver, ProposalParts, VoteRepair};
 use node_membership::rotation::{KeyRotation, RotationParts};
 use node_membership::service::MemberService;
+use node_membership::status::StatusHandler;
 use node_membership::witness::WitnessHandler;
 use node_membership::{ConsentHandler, apply_initial_rules, roster};
 use node_registry::client::LiveRegistry;
@@ -82,7 +83,12 @@ pub(super) async fn admission(app: &mut App) -> anyhow::Result<()> {
     let admission = AdmissionHandler::new(app.me, genesis, key, app.signer.clone(), registry, node_api::time::now);
     let admission = Arc::new(admission.with_invitations(invitations));
     let witness = Arc::new(WitnessHandler::new(app.registry.clone(), admission.clone()));
-    app.late.join.set(Arc::new(ConsentHandler::new(app.me, app.registry.clone(), app.get()?, witness)));
+    app.late.join.set(Arc::new(StatusHandler {
+        key: app.identity.signing_key().clone(),
+        registry: app.registry.clone(),
+        members: app.get()?,
+        others: Arc::new(ConsentHandler::new(app.me, app.registry.clone(), app.get()?, witness)),
+    }));
     let approvals = app.provide(Arc::new(Approvals::new(admission, app.mesh.clone())));
     approvals.clone().serve_peers(&app.mesh);
     background::spawn("approvals", approvals.clone().run(app.stop.clone()));
@@ -108,7 +114,7 @@ pub(super) async fn registry(app: &mut App) -> anyhow::Result<()> {
     background::spawn("registry_resend", client.clone().resend(app.stop.clone()));
     parts::watch_registry(&app.metrics, client.clone(), pending);
     app.provide::<Arc<dyn Registry>>(Arc::new(client));
-    app.ready_if(parts::RegistryReady { registry: app.registry.clone(), members: app.get()?, me: app.me });
+    app.ready_if(parts::RegistryReady { registry: app.registry.clone(), me: app.me });
     Ok(())
 }
 

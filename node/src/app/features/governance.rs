@@ -4,6 +4,7 @@ use crate::app::App;
 use anyhow::Context as _;
 use node_alerts::{Alerts, Fault};
 use node_api::proposals::{GovernanceView, MarginState, ProposalKind, ProposalState, ProposalView};
+use node_http::status::StatusHandle;
 use node_membership::{Governance, GovernanceParts};
 use node_telemetry::background;
 use std::sync::Arc;
@@ -27,13 +28,15 @@ pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
     background::spawn("attendance", Arc::clone(&governance).attend(app.stop.clone()));
 
     let alerts: Alerts = app.get()?;
+    let status: StatusHandle = app.get()?;
     let delay = Duration::from_millis(app.config.negotiation.lease_ttl_ms.min(30_000));
     background::every("vote_alerts", PERIOD, &app.stop, governance, move |governance: Arc<Governance>| {
         // After a restart, waiting joins are unknown for a moment. Their alerts must not close and open again.
         let needed = governance.proposals().into_iter().filter_map(vote_needed).collect();
         alerts.observe("vote_needed", (Duration::ZERO, 5 * PERIOD), PERIOD, needed);
 
-        let overview = governance.overview();
+        // A node that the members refuse reaches none of them, and has an alert of its own.
+        let overview = governance.overview().filter(|_| status.refusals().proven.is_none());
         for (kind, state) in
             [("voting_margin_shrinking", MarginState::Shrinking), ("voting_margin_lost", MarginState::Lost)]
         {

@@ -13,6 +13,7 @@ mod money;
 mod operator;
 mod restore;
 mod snapshots;
+mod status;
 mod supply;
 mod upgrade;
 mod work;
@@ -44,6 +45,7 @@ features! {
     federation::epochs,
     federation::key_rotation,
     operator::alerts => node_alerts::routes::router,
+    status::start,
     clock::start => node_clock::router,
     governance::start => node_membership::governance_router,
     restore::escrow,

@@ -76,6 +76,7 @@ pub(super) async fn health_alerts(app: &mut App) -> anyhow::Result<()> {
         records: app.records.clone(),
         disk: app.disk.clone(),
         supervisor: app.supervisor.clone(),
+        status: app.get()?,
         delay: Duration::from_millis(app.config.negotiation.lease_ttl_ms.min(30_000)),
     };
     background::every("health_alerts", PERIOD, &app.stop, monitor, HealthMonitor::poll);

@@ -5,23 +5,24 @@
 //! ```
 //!
 //! No node runs: there is no mesh, plugin, listener or background task, so a feature that is added later cannot reach
-//! anything from here. Its rows are checked once it declares them with `node_storage::stored_tables!`. The only contact
-//! with the outside is a storage engine that is opened read-only.
+//! anything from here. Its rows are checked once it declares them with `node_storage::stored_tables!`. The only contacts
+//! with the outside are a storage engine that is opened read-only, and the `members`, which report whether they accept the keys.
 
 mod files;
+mod members;
 mod report;
 mod state;
 
 use super::backup::{RestoreArgs, failed, is_standard_stream, open, open_input};
 use super::backup_key;
 use anyhow::Context as _;
+use members::NodeIdentity;
 use node_backup::{Identities, RestoreOptions};
 use node_cli::Context;
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::bytes;
 use node_config::Config;
 use report::Report;
-use state::NodeKeys;
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -151,7 +152,7 @@ fn drill(
     let backup_bytes = if is_standard_stream(file) { 0 } else { file.metadata()?.len() };
     check_scratch(scratch, backup.manifest.store_bytes.unwrap_or(backup_bytes), &config)?;
 
-    let live_keys = NodeKeys::load(&config).ok();
+    let live = NodeIdentity::load(&config).ok();
 
     // From here on, the configuration names none of the live node's files. The vault's default place is the data folder.
     config.data.dir = scratch.join("data");
@@ -166,11 +167,7 @@ fn drill(
 
     progress.proceed()?;
     let copy = state::load(&config, &mut report).context("a node would not start from this backup")?;
-    if live_keys.is_some_and(|live| live.replace(&copy.keys)) {
-        let problem = "the backup's keys were retired by a rotation, so the other members would refuse the restored node: \
-                       take a new backup";
-        report.problems.push(problem.to_owned());
-    }
+    members::check(&config, live, &mut report)?;
     files::check(&config, &copy, &contents.copied_datasets, progress, &mut report)?;
 
     report.problems.extend(copy.records.damaged_rows().into_iter().map(|row| row.cause));

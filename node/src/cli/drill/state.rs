@@ -23,30 +23,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// Whose keys a data folder has, and which ones.
-pub(super) struct NodeKeys {
-    member: MemberId,
-    signing: [u8; 32],
-}
-
-impl NodeKeys {
-    /// Only reads. Blocking.
-    pub fn load(config: &Config) -> anyhow::Result<Self> {
-        let member = Membership::load(&config.data.dir)?.member;
-        let signing = Identity::load(&config.keys_dir())?.signing_public();
-        Ok(Self { member, signing })
-    }
-
-    /// Whether these are other keys of the same member.
-    pub fn replace(&self, earlier: &Self) -> bool {
-        self.member == earlier.member && self.signing != earlier.signing
-    }
-}
-
 /// The opened copy of a node.
 pub(super) struct RestoredCopy {
     pub me: MemberId,
-    pub keys: NodeKeys,
     pub regions: BTreeMap<MemberId, String>,
     pub records: Records,
     pub store: ArtifactStore,
@@ -57,7 +36,7 @@ pub(super) struct RestoredCopy {
 /// Fails if nothing more can be checked. Other faults become the report's problems. Blocking.
 pub(super) fn load(config: &Config, report: &mut Report) -> anyhow::Result<RestoredCopy> {
     let membership = Membership::load(&config.data.dir)?;
-    let keys = NodeKeys::load(config)?;
+    Identity::load(&config.keys_dir())?;
     ApiKey::open_or_create(&config.api_key_file())?;
 
     let (vault_file, vault_key) = config.vault_files();
@@ -78,7 +57,7 @@ pub(super) fn load(config: &Config, report: &mut Report) -> anyhow::Result<Resto
         store.set_engine(engine.clone());
     }
 
-    Ok(RestoredCopy { me: membership.member, keys, regions, records, store, engine })
+    Ok(RestoredCopy { me: membership.member, regions, records, store, engine })
 }
 
 /// Returns the members' regions.

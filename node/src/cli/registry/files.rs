@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Opens a snapshot, a state directory, or the data folder of a stopped node.
-fn open(dir: &Path) -> Result<(PathBuf, RegistryReader), CliError> {
+pub fn open_state(dir: &Path) -> Result<(PathBuf, RegistryReader), CliError> {
     let folder = state_in(dir)?;
     let state = Checkpoint { path: folder.clone() }.read().map_err(|error| CliError::failed(Exit::Failed, &error))?;
     Ok((folder, RegistryReader::new(Arc::new(state))))
@@ -41,7 +41,7 @@ fn find_state(dir: &Path) -> Option<PathBuf> {
 /// The members in a registry state that passes [`verify`].
 pub fn verified_members(dir: &Path) -> Result<Vec<consensus_registry::MemberRecord>, CliError> {
     verify(dir)?;
-    Ok(open(dir)?.1.members())
+    Ok(open_state(dir)?.1.members())
 }
 
 /// Summarises a registry state.
@@ -49,7 +49,7 @@ pub fn verified_members(dir: &Path) -> Result<Vec<consensus_registry::MemberReco
 /// # Errors
 /// No state is found, or it cannot be read.
 pub fn inspect(dir: &Path) -> Result<Value, CliError> {
-    let (folder, reader) = open(dir)?;
+    let (folder, reader) = open_state(dir)?;
     let summary = reader.summary().ok_or_else(|| CliError::NotFound(format!("{} is empty", folder.display())))?;
     let members: Vec<Value> = reader
         .members()
@@ -77,7 +77,7 @@ pub fn inspect(dir: &Path) -> Result<Value, CliError> {
 /// # Errors
 /// No state is found, it cannot be read, or it is inconsistent.
 pub fn verify(dir: &Path) -> Result<Value, CliError> {
-    let (folder, reader) = open(dir)?;
+    let (folder, reader) = open_state(dir)?;
     let summary = reader.summary().ok_or_else(|| CliError::NotFound(format!("{} is empty", folder.display())))?;
     let first = Dictionary::first();
     let dictionary = match reader.release(summary.release) {

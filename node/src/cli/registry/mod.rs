@@ -3,6 +3,7 @@
 mod files;
 mod recovery;
 
+pub(crate) use files::open_state;
 pub(super) use files::{state_in, verified_members};
 
 use clap::Subcommand;

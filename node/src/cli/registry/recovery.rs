@@ -72,7 +72,7 @@ fn failed(error: RecoveryError) -> CliError {
 /// # Errors
 /// The node is running, or the snapshot is inconsistent or does not match this node.
 pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<(), CliError> {
-    let config = arguments.node.load()?.config;
+    let config = arguments.node.load(context)?.config;
     let _held = DataFolder::open(&config.data.dir).map_err(folder)?;
     files::verify(&arguments.snapshot)?;
     let restored = restore_in(&config, &files::state_in(&arguments.snapshot)?).map_err(failed)?;
@@ -100,7 +100,7 @@ pub async fn recover(arguments: &RecoverArgs, context: &Context) -> Result<(), C
         }
         return Ok(());
     }
-    let config = arguments.node.load()?.config;
+    let config = arguments.node.load(context)?.config;
     let _held = DataFolder::open(&config.data.dir).map_err(folder)?;
     confirm("give up the lost voters for good and continue the registry from this node's replica", arguments.yes)?;
     let found = Box::pin(recover_with_members(&config)).await.map_err(|error| match error {

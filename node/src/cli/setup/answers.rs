@@ -234,6 +234,14 @@ pub(super) fn check_unchanged(
     config: &Config,
     path: &Path,
 ) -> Result<(), CliError> {
+    if arguments.print_backup_key {
+        return Err(conflict(format!(
+            "--print-backup-key has no key to print: {} exists, and its secret key was not kept. Leave the option out, or \
+             make another key with `causeway backup --new-key`",
+            path.display()
+        )));
+    }
+
     let city = arguments.city.as_deref().map(find_city).transpose()?;
     let address = arguments.address.as_deref().map(Address::parse).transpose()?;
     let data_dir = context.wanted().data_dir.as_ref().map(std::path::absolute).transpose()?;

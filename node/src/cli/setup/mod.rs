@@ -132,9 +132,16 @@ fn conflict(message: String) -> CliError {
 /// Runs the command.
 pub fn run(mut arguments: SetupArgs, context: &Context) -> Result<Exit, CliError> {
     let output = &context.output;
+    context.check_local().map_err(|_| {
+        CliError::usage("--addr and --context select a running node; --address sets the address of a new one")
+    })?;
+
     // The global `--region` selects a node by this name in every other command.
-    if let Some(region) = context.region_flag().filter(|_| arguments.name.is_none()) {
-        arguments.name = Some(region.parse().map_err(|error| CliError::usage(format!("--region: {error}")))?);
+    if let Some(region) = context.region_flag() {
+        let region: RegionName = region.parse().map_err(|error| CliError::usage(format!("--region: {error}")))?;
+        if *arguments.name.get_or_insert_with(|| region.clone()) != region {
+            return Err(CliError::usage("--region and --name differ: pass only one"));
+        }
     }
     let path = arguments.config.clone().or_else(installed::config_file);
     let file = ConfigFile::new(&path.ok_or_else(|| CliError::usage("HOME is not set: pass --config FILE"))?)?;
@@ -155,8 +162,8 @@ pub fn run(mut arguments: SetupArgs, context: &Context) -> Result<Exit, CliError
             if !Membership::path(&config.data.dir).exists() {
                 let admission = answers::admission(requested)?;
                 admit(&arguments, &admission, &config, file.path(), &service)?;
-            } else if let Some(admission) = &requested {
-                check_same_federation(admission, &config)?;
+            } else {
+                check_same_federation(&arguments, requested.as_ref(), &config)?;
             }
             config
         }
@@ -211,6 +218,12 @@ fn admit(
     path: &std::path::Path,
     service: &Service,
 ) -> Result<(), CliError> {
+    // Joining may have been chosen at a prompt, which the parser cannot know.
+    if matches!(admission, Admission::Join { .. }) && (arguments.federation.is_some() || arguments.enterprise.is_some())
+    {
+        return Err(CliError::usage("--federation and --enterprise apply only with --found"));
+    }
+
     service.create_data_dir(&config.data.dir)?;
     let mut command = service.command()?;
     let mut input = "";
@@ -242,12 +255,27 @@ fn admit(
 }
 
 /// Refuses a request to found or join if the node already belongs to a federation in another way.
-fn check_same_federation(admission: &Admission, config: &Config) -> Result<(), CliError> {
+fn check_same_federation(
+    arguments: &SetupArgs,
+    admission: Option<&Admission>,
+    config: &Config,
+) -> Result<(), CliError> {
     let membership = Membership::load(&config.data.dir).map_err(|error| CliError::failed(Exit::Failed, &error))?;
-    let is_same = match admission {
-        Admission::Found => membership.is_founder(),
-        Admission::Join { invitation, .. } => invitation.federation.id == membership.federation.id,
+    let genesis = &membership.genesis;
+    if arguments.enterprise.as_ref().is_some_and(|code| !membership.is_founder() || !genesis.enterprises.contains(code))
+    {
+        return Err(conflict(format!(
+            "--enterprise applies only to a new federation, and {} already belongs to one",
+            config.data.dir.display()
+        )));
+    }
+
+    let is_same_admission = match admission {
+        Some(Admission::Found) => membership.is_founder(),
+        Some(Admission::Join { invitation, .. }) => invitation.federation.id == membership.federation.id,
+        None => true,
     };
+    let is_same = is_same_admission && arguments.federation.as_ref().is_none_or(|name| *name == genesis.name);
     if is_same {
         return Ok(());
     }

@@ -9,7 +9,8 @@ macro_rules! rows {
 
 /// Method, path template and need of the oldest routes.
 const ROUTES: &[(&str, &str, Need)] = rows! {
-    Open => GET "/livez" "/readyz" "/metrics" "/version" "/v1/openapi.json" "/v1/login-methods" "/v1/sso/login"
+    Open => GET "/livez" "/readyz" "/metrics" "/version" "/v1/openapi.json" "/v1/status"
+        "/v1/login-methods" "/v1/sso/login"
         "/v1/sso/callback" POST "/v1/callbacks/{adapter}" "/v1/sessions" "/v1/sessions:redeem" "/v1/sso/device"
         "/v1/sso/device:poll";
     AnyProject(View) => GET "/v1/tasks" "/v1/tasks:counts" "/v1/artifacts/{digest}/places" "/v1/reports/tasks";

@@ -1,8 +1,18 @@
 //! Who may become the standby, and how one is removed or replaced.
 
 use super::{Pair, regions};
-use e2e::ring::WAIT_TIMEOUT;
+use e2e::ring::{WAIT_TIMEOUT, causeway};
 use std::net::TcpStream;
+
+/// Runs the command `join` for a new data folder, and returns its messages.
+fn join_from_third_folder(pair: &Pair, code: i32, join: &str) -> String {
+    let third = pair.ring.folder().join("third");
+    let line = format!("{join} --set data.dir={}", third.display());
+
+    let done = causeway(&third, &line.split(' ').collect::<Vec<_>>()).unwrap();
+    assert_eq!(done.status.code(), Some(code), "{line}: {done:?}");
+    String::from_utf8(done.stderr).unwrap()
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_admits_one_standby_and_a_removed_one_ends() {
@@ -27,7 +37,7 @@ async fn a_token_admits_one_standby_and_a_removed_one_ends() {
     pair.ring.nodes[second].start().unwrap();
     pair.in_sync(0).await;
     pair.cli(second, 0, &join(&token, ""));
-    pair.cli(second, 4, &join(&token, &format!(" --set data.dir={}", pair.ring.folder().join("third").display())));
+    join_from_third_folder(&pair, 4, &join(&token, ""));
     assert!(pair.cli(0, 5, "standby invite").contains("already has a standby"));
     let backup = pair.ring.folder().join("backup.tar");
     pair.cli(0, 0, &format!("backup {}", backup.display()));
@@ -56,8 +66,7 @@ async fn a_shared_secret_replaces_a_standby_whose_disk_is_lost() {
         pair.ring.nodes[second].start().unwrap();
         pair.in_sync(0).await;
         pair.cli(second, 0, &join);
-        let other = format!("{join} --wait 1s --set data.dir={}", pair.ring.folder().join("third").display());
-        assert!(pair.cli(second, 5, &other).contains("running standby"));
+        assert!(join_from_third_folder(&pair, 5, &format!("{join} --wait 1s")).contains("running standby"));
         pair.ring.nodes[second].kill().unwrap();
         std::fs::remove_dir_all(&pair.ring.nodes[second].data_dir).unwrap();
     }

@@ -147,10 +147,11 @@ impl Margin {
             (MarginState::Lost, Some(notice_ms)) if can_attest => {
                 format!("{bring_back}, or wait: after {} away they leave the count, and votes pass", period(notice_ms))
             }
-            (MarginState::Lost, _) if self.reachable() <= 1 => format!(
-                "{bring_back}; if the others are running, check this node's network with `causeway member test`, and ask \
-                 them whether this region was expelled"
-            ),
+            (MarginState::Lost, _) if self.reachable() <= 1 => {
+                format!(
+                    "{bring_back}; if the others are running, check this node's network with `causeway member test`"
+                )
+            }
             (MarginState::Lost, _) if !self.has_quorum => bring_back,
             (MarginState::Lost, _) => {
                 format!("{bring_back}, from a backup if necessary; if that is impossible, found a new federation")

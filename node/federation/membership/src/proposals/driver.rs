@@ -19,6 +19,7 @@ use node_storage::{Table, tables};
 use node_telemetry::metrics::{Metrics, RefusedReason};
 use rand::seq::IndexedRandom as _;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
@@ -99,6 +100,8 @@ struct Inner {
     parts: ProposalParts,
     table: Mutex<VoteTable>,
     statuses: watch::Sender<Arc<BTreeMap<MemberId, Standing>>>,
+    /// Set once the members have proven that this one was expelled.
+    is_expelled: AtomicBool,
     wake: Notify,
     began: Instant,
 }
@@ -109,7 +112,8 @@ impl ProposalDriver {
         let rows = VOTES.rows(&parts.records).page(ROWS_MAX)?;
         let (statuses, _) = watch::channel(Arc::default());
         let (table, wake, began) = (Mutex::default(), Notify::new(), Instant::now());
-        let driver = Self(Shared::new(Inner { parts, table, statuses, wake, began }));
+        let is_expelled = AtomicBool::new(false);
+        let driver = Self(Shared::new(Inner { parts, table, statuses, is_expelled, wake, began }));
         let (registry, now, federation) = (driver.registry().reader(), driver.now(), driver.registry().federation());
         let mut invalid = RecordBatch::default();
         for (key, (since, envelope)) in rows {
@@ -187,8 +191,18 @@ impl ProposalDriver {
         kept_votes(&self.0.parts.records, &self.registry().federation())
     }
 
+    /// Treats this member as expelled, although it has not received the votes.
+    pub(crate) fn apply_own_expulsion(&self) {
+        self.0.is_expelled.store(true, Ordering::Release);
+        self.publish_statuses();
+    }
+
     fn publish_statuses(&self) {
-        let statuses = self.table().in_force(&self.registry().reader());
+        let mut statuses = self.table().in_force(&self.registry().reader());
+        if self.0.is_expelled.load(Ordering::Acquire) {
+            statuses.insert(self.mesh().me(), Standing::Expelled);
+        }
+
         self.0.statuses.send_if_modified(|known| {
             let differs = **known != statuses;
             if differs {

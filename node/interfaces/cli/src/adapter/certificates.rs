@@ -48,6 +48,8 @@ impl WhichPasses {
         let (folder, address) = match &self.config {
             Some(file) => {
                 let config = node_config::load(Some(file), &[])?.config;
+                context.check_local()?;
+                context.check_selected(&config.data.dir, config.region.name.as_str())?;
                 (config.passes_dir(), config.plugin_address())
             }
             None => {

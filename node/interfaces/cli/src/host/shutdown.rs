@@ -33,10 +33,13 @@ pub(super) fn run(arguments: &ShutdownArgs, context: &Context) -> Result<Exit, C
     }
     let runs_dir = match &arguments.worker_dir {
         Some(folder) => crate::worker::runs_dir(folder)?,
-        None => node_config::load(arguments.config.as_deref(), &[])
-            .map_err(|error| CliError::usage(error.to_string()))?
-            .config
-            .runs_dir(),
+        None => {
+            let loaded = node_config::load(arguments.config.as_deref(), &[]);
+            let config = loaded.map_err(|error| CliError::usage(error.to_string()))?.config;
+            context.check_local()?;
+            context.check_selected(&config.data.dir, config.region.name.as_str())?;
+            config.runs_dir()
+        }
     };
     let unusable = || format!("cannot use {}", runs_dir.display());
     if !runs_dir.try_exists().with_context(unusable)? {

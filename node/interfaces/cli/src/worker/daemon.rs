@@ -35,9 +35,12 @@ pub struct Folder {
 
 impl Folder {
     /// The absolute path.
-    pub(super) fn path(&self) -> Result<PathBuf, CliError> {
+    pub(super) fn path(&self, context: &crate::Context) -> Result<PathBuf, CliError> {
         match (&self.dir, std::env::home_dir()) {
             (Some(dir), _) => Ok(std::path::absolute(dir)?),
+            _ if context.selected_data_dir().is_some() => {
+                Err(CliError::usage("--data-dir selects a node; a worker's folder is chosen with --dir"))
+            }
             _ if nix::unistd::geteuid().is_root() => Ok("/var/lib/causeway-worker".into()),
             (None, Some(home)) => Ok(home.join(".local/state/causeway-worker")),
             (None, None) => Err(CliError::usage("this user has no home folder: give --dir")),

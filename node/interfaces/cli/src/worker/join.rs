@@ -55,7 +55,7 @@ pub(super) fn run(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliEr
     }
 
     // Whatever can fail on this machine comes before the token is used up.
-    let folder = arguments.folder.path()?;
+    let folder = arguments.folder.path(context)?;
     let created = std::fs::create_dir_all(&folder)
         .and_then(|()| std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o700)));
     created.with_context(|| format!("cannot create {}", folder.display()))?;

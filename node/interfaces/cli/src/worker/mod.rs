@@ -53,7 +53,7 @@ pub fn run(command: WorkerCommand, context: &Context) -> Result<Exit, CliError> 
         WorkerCommand::Manage(command) => block_on(manage(command, context)),
         WorkerCommand::Join(arguments) => join::run(&arguments, context),
         WorkerCommand::Run(folder) => {
-            let folder = folder.path()?;
+            let folder = folder.path(context)?;
             daemon::run(&folder, daemon::lock(&folder)?)
         }
         WorkerCommand::Change { worker, domain, address } => block_on(change(&worker, domain, address, context)),

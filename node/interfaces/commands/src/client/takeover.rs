@@ -33,7 +33,7 @@ const WATCH_EVERY: Duration = Duration::from_secs(3);
 const LEARN_EVERY: Duration = Duration::from_secs(15);
 const URLS_MAX: usize = 8;
 /// These are about the node that the user selected, whatever its role.
-const NODE_PATHS: [&str; 5] = ["/readyz", "/version", "/metrics", "/v1/standby", "/v1/standby:promote"];
+const NODE_PATHS: [&str; 6] = ["/readyz", "/v1/status", "/version", "/metrics", "/v1/standby", "/v1/standby:promote"];
 
 /// The nodes of a region, shared by the clones of a client.
 #[derive(Default)]

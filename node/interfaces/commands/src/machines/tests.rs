@@ -38,6 +38,7 @@ fn context(timeout: Option<Duration>) -> Context {
         selector: Default::default(),
         timeout,
         region_flag: None,
+        remote_flag: None,
         project: None,
     }
 }

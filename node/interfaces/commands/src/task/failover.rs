@@ -329,7 +329,7 @@ fn status_of(error: &CliError) -> Option<u16> {
 fn is_unreachable(error: &CliError) -> bool {
     match error {
         CliError::Connect { .. } | CliError::NoNode(_) | CliError::TimedOut { .. } => true,
-        // A response without a trace id comes from a proxy in front of the node.
+        // A response without a trace id comes from a proxy in front of the node, or from a node that is starting.
         CliError::Problem(problem) => (502..=504).contains(&problem.status) && problem.trace_id == "-",
         _ => false,
     }

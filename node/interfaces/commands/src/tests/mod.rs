@@ -264,6 +264,7 @@ fn a_configuration_selects_its_own_node_regardless_of_the_environment() {
         selector: Default::default(),
         timeout: None,
         region_flag: None,
+        remote_flag: None,
         project: None,
     };
     let error = context.on(Path::new("/nowhere")).target().expect_err("none runs there");

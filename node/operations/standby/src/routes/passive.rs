@@ -9,7 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use node_api::auth::{ApiKey, read_key};
 use node_api::problem::{ApiError, Code};
 use node_api::standby::PromoteStandby;
-use node_api::system::{Check, Readiness, Version};
+use node_api::system::{Check, NodeStatus, Readiness, Version};
 use node_telemetry::metrics::Metrics;
 use std::sync::Arc;
 
@@ -31,11 +31,8 @@ async fn handle(State((standby, metrics)): State<(Standby, Arc<Metrics>)>, reque
     };
     let mut response = match path {
         "/livez" => "ok\n".into_response(),
-        "/readyz" => {
-            let name = if standby.is_demoted() { "role" } else { "standby" };
-            let checks = vec![Check { name: name.to_owned(), ok: false, detail: passive_reason(&standby) }];
-            (StatusCode::SERVICE_UNAVAILABLE, axum::Json(Readiness { ready: false, checks })).into_response()
-        }
+        "/readyz" => (StatusCode::SERVICE_UNAVAILABLE, axum::Json(readiness(&standby))).into_response(),
+        "/v1/status" => axum::Json(readiness(&standby).status).into_response(),
         "/metrics" => {
             let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             // The region's metrics would be zero here, which would set off alerts.
@@ -55,6 +52,13 @@ async fn handle(State((standby, metrics)): State<(Standby, Arc<Metrics>)>, reque
     };
     add_headers(&standby, &mut response, true);
     response
+}
+
+fn readiness(standby: &Standby) -> Readiness {
+    let name = if standby.is_demoted() { "role" } else { "standby" };
+    let check = Check { name: name.to_owned(), ok: false, detail: passive_reason(standby) };
+    let status = NodeStatus::waiting(name, check.detail.clone(), "`causeway standby status` shows both nodes.");
+    Readiness { ready: false, status, checks: vec![check] }
 }
 
 async fn promote(standby: &Standby, body: axum::body::Body) -> Result<Response, ApiError> {
