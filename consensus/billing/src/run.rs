@@ -260,7 +260,7 @@ impl Run {
     }
 
     /// Whether the run is open. Only open runs stay in memory.
-    pub(crate) fn is_live(&self) -> bool {
+    pub fn is_live(&self) -> bool {
         match self {
             Self::Sale(sale) => !sale.is_settled,
             Self::Purchase(purchase) => purchase.award.is_some() && purchase.ending.is_none(),

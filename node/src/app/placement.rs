@@ -238,6 +238,9 @@ impl Placement {
         let members = follow_members(&parts);
 
         let (frames, queues) = negotiation::inbox(*me, parts.federation, members.clone());
+        let billed = parts.records.clone();
+        frames.decline_settled(move |run| node_billing::is_settled_sale(&billed, run));
+
         let (runs, runs_in) = mpsc::channel(RUNS_WAITING_MAX);
         let (reports, reports_in) = mpsc::channel(RUNS_WAITING_MAX);
         let section = &config.negotiation;

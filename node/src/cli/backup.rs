@@ -86,11 +86,11 @@ impl BackupArgs {
     Before a real restore, make sure that the original node cannot run again. A drill is safe while it runs.")]
 pub struct RestoreArgs {
     /// The backup, or `-` for standard input.
-    #[arg(required_unless_present = "status")]
+    #[arg(required_unless_present_any = ["status", "release"])]
     pub(super) file: Option<PathBuf>,
     /// The node's configuration file. If it does not exist, the backup's configuration is written there. A drill only
     /// reads it, and uses the backup's by default.
-    #[arg(long, value_name = "FILE", required_unless_present_any = ["check", "status", "drill"])]
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["check", "status", "drill", "release"])]
     pub(super) config: Option<PathBuf>,
     /// Overrides a value from the file or environment; may be repeated.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
@@ -116,9 +116,15 @@ pub struct RestoreArgs {
     /// missing or damaged.
     #[arg(long, conflicts_with_all = ["check", "status", "drill"])]
     allow_missing: bool,
-    /// Shows what the running node has recovered from the other members since its restore.
+    /// Shows what the running node has recovered from the other members since its restore, and what is held.
     #[arg(long, conflicts_with_all = ["file", "config", "set", "check"])]
     pub(super) status: bool,
+    /// Lets a project's held tasks and services go on, and its work go to other regions again. First repeat the
+    /// cancellations and restrictions that were made since the backup. Separate several projects by commas.
+    #[arg(long, value_name = "PROJECT", value_delimiter = ',', conflicts_with_all = [
+        "file", "config", "set", "identity", "check", "drill", "rewind", "allow_missing", "status",
+    ])]
+    pub(super) release: Vec<String>,
 }
 
 pub(super) fn failed(error: BackupError) -> CliError {
@@ -359,12 +365,22 @@ pub(super) async fn status(context: &Context) -> Result<Exit, CliError> {
         column("LEASES", "leases", Kind::Text),
         column("TASKS WITHOUT OWNER", "tasks_without_owner", Kind::Text),
     ];
-    let report = context.client()?.get("/v1/restore", Vec::new()).await?;
+    let mut report = context.client()?.get("/v1/restore", Vec::new()).await?;
+    let holds = super::holds::fetch(context).await?;
+    report["holds"] = json!(holds);
     context.output.one(&report, TOTALS, "finished")?;
     for array in report["lost_arrays"].as_array().into_iter().flatten() {
         let [id, name, recovered] = ["id", "name", "recovered"].map(|field| node_cli::output::text_at(array, field));
         context.output.say(format!(
             "warning: array {name} ({id}) is lost. Its elements {recovered} are now single tasks; submit any others again"
+        ));
+    }
+    for array in report["lost_elements"].as_array().into_iter().flatten() {
+        let [id, name] = ["id", "name"].map(|field| node_cli::output::text_at(array, field));
+        let count = array["indices"].as_array().map_or(0, Vec::len);
+        context.output.say(format!(
+            "warning: {count} elements of array {name} ({id}) ended after the backup, and their results are lost. They do \
+             not run again; `-o json` lists their indices"
         ));
     }
     warn_of_lost_datasets(context).await?;
@@ -379,14 +395,16 @@ pub(super) async fn status(context: &Context) -> Result<Exit, CliError> {
     }
     if report["objects"] != "recovered" {
         context.output.say(
-            "users, tokens, budgets, tariffs, workers, datasets, volumes, workspaces and services are those of the backup. \
-             Newer volumes and datasets in other regions appear in the project `_restored`",
+            "users, tokens, secrets, policies, budgets, pools, datasets, volumes, services and other objects are those of the \
+             backup: repeat the later changes, revocations first. Newer volumes and datasets in other regions appear in the \
+             project `_restored`",
         );
     }
     context.output.say(
-        "no other member has this region's secrets, pools, machines or work orders: repeat the changes made to them since \
-         the backup. Tasks submitted since then send no `notify` messages",
+        "no other member has this region's vault, plugins or work orders: repeat the changes made to them since the \
+         backup. Tasks submitted since then send no `notify` messages",
     );
+    super::holds::show(&holds, context);
     Ok(Exit::Ok)
 }
 

@@ -8,6 +8,7 @@ mod backup_key;
 mod completion;
 mod daemon;
 mod drill;
+mod holds;
 mod man;
 mod registry;
 mod setup;
@@ -221,6 +222,9 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Backup(arguments) if arguments.new_key => backup_key::make(&arguments, context),
         Command::Backup(arguments) => block_on(backup::backup(arguments, context)),
         Command::Restore(arguments) if arguments.status => block_on(backup::status(context)),
+        Command::Restore(arguments) if !arguments.release.is_empty() => {
+            block_on(holds::release(&arguments.release, context))
+        }
         Command::Restore(arguments) if arguments.drill => block_on(drill::run(arguments, context)),
         Command::Restore(arguments) => backup::restore(&arguments, context),
         Command::Standby(command) => standby::run(command, context),

@@ -292,6 +292,62 @@ async fn the_only_voter_of_two_members_is_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn decisions_since_the_backup_return_from_the_escrow_or_are_held() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let cli = |ring: &Ring, line: &str| succeed(ring, 1, &line.split(' ').collect::<Vec<_>>());
+    let start_task = async |ring: &Ring, document: Value| {
+        let task = submit(&ring.client(1).unwrap(), &document, document["name"].as_str().unwrap()).await.unwrap();
+        task["id"].as_str().unwrap().to_owned()
+    };
+    let lose_and_catch_up = async |ring: &mut Ring, file: &Path| {
+        lose(ring, 1);
+        restore(ring, 1, file);
+        start(ring, 1).await;
+        ring.wait_for(1, "/v1/restore", |report| report["finished"] == true).await;
+    };
+
+    let mut running = shell_task("running", "sleep 600", &["r0"]);
+    running["max_runtime"] = "600s".into();
+    let running = start_task(&ring, running).await;
+    ring.wait_for_state(1, &running, "running").await;
+    let mut arrays = Vec::new();
+    for name in ["cancelled", "held"] {
+        let mut array = shell_task(name, "touch out", &["r1"]);
+        array["array"] = "0-1".into();
+        array["after_any"] = json!([running]);
+        arrays.push(start_task(&ring, array).await);
+    }
+
+    // The response to a cancellation waits for the escrow.
+    let file = back_up(&ring, 1, &[]);
+    cli(&ring, "task cancel cancelled --yes");
+    lose_and_catch_up(&mut ring, &file).await;
+    ring.wait_for_state(1, &arrays[0], "cancelled").await;
+    assert_eq!(ring.get(1, "/v1/restore/holds").await.unwrap()["projects"], json!([]));
+
+    // This policy leaves the escrow without a holder.
+    let file = back_up(&ring, 1, &[]);
+    cli(&ring, "project policy default --providers r1 --custodians none");
+    lose_and_catch_up(&mut ring, &file).await;
+    let status = cli(&ring, "restore --status");
+    assert!(status.contains(&arrays[1]) && status.contains("causeway restore --release default"), "{status}");
+
+    let client = ring.client(1).unwrap();
+    let refusal = submit(&client, &shell_task("away", "touch out", &["r0"]), "away").await.unwrap_err();
+    assert!(refusal.to_string().contains("restore --release default"), "{refusal}");
+    run_task(&ring, 1, "home", "r1").await;
+
+    ring.wait_for_state(1, &running, "running").await;
+    cli(&ring, "task cancel running --yes");
+    let is_held = |array: &Value| array["reason"]["detail"].as_str().is_some_and(|it| it.contains("--release"));
+    ring.wait_for(1, &format!("/v1/tasks/{}", arrays[1]), is_held).await;
+
+    cli(&ring, "restore --release default");
+    ring.wait_for_state(1, &arrays[1], "succeeded").await;
+    run_task(&ring, 1, "released", "r0").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_node_catches_up_and_keeps_its_runs_although_a_partner_is_late() {
     let mut ring = Ring::start(RingOptions { nodes: 4, ..RingOptions::default() }).await.unwrap();
     voters(&ring, 0, 3).await.unwrap();

@@ -1,10 +1,57 @@
-//! The response of `/v1/backups`.
+//! The responses of `/v1/backups` and `/v1/restore/holds`, and the header that says whether a change is in escrow.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The project of whatever was recovered after a restore without its owner. Only region-wide roles reach it.
 pub const RESTORED_PROJECT: &str = "_restored";
+
+/// Has an [`EscrowState`], on the response to a request that has changed what the escrow keeps.
+pub const ESCROW_HEADER: &str = "causeway-escrow";
+
+/// Whether a change would survive a restore from an earlier backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EscrowState {
+    /// Another member has it.
+    Stored,
+    /// No member has confirmed it. A restore could take an earlier deposit for the present.
+    Pending,
+    /// The region has no escrow. A restore would lose the change, and hold all projects.
+    Absent,
+}
+
+impl EscrowState {
+    /// The value of [`ESCROW_HEADER`].
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Stored => "stored",
+            Self::Pending => "pending",
+            Self::Absent => "absent",
+        }
+    }
+}
+
+/// What waits since a restore, because it may have been cancelled or restricted after the backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RestoreHolds {
+    /// The projects that have a hold, by name.
+    pub projects: Vec<ProjectHoldView>,
+}
+
+/// What waits in one project.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProjectHoldView {
+    /// The project's name.
+    pub project: String,
+    /// Whether its policy may be out of date, so that no new work or data of it goes to another region.
+    pub is_confined: bool,
+    /// The ids of its tasks and arrays that start no new run.
+    pub tasks: Vec<String>,
+    /// The names of its services that start no new replica.
+    pub services: Vec<String>,
+    /// The command that releases all of it.
+    pub command: String,
+}
 
 /// What a restore of this region could draw on today.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -16,7 +16,9 @@ use axum::http::{HeaderName, HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use futures::FutureExt as _;
+use node_api::backups::ESCROW_HEADER;
 use node_api::problem::{ApiError, Code};
+use node_storage::restore::EscrowBarrier;
 use node_telemetry::metrics::RouteCode;
 use node_telemetry::trace::TraceId;
 use std::panic::AssertUnwindSafe;
@@ -54,11 +56,8 @@ const POSTED_READS: &[&str] = &[
     "/v1/scheduling-policy:preview",
 ];
 
-/// Changes below these paths issue version numbers or begin charges, so their responses wait for the escrow.
-const ESCROWED_PATHS: &[&str] = &["/v1/datasets", "/v1/machines", "/v1/services", "/v1/volumes", "/v1/workspaces"];
-/// So do these routes, which decide how long and where files stay.
-const ESCROWED_ROUTES: &[&str] =
-    &["/v1/projects/{project}/policy", "/v1/tasks/{id}/results", "/v1/tasks/{id}/results/keep"];
+/// Frequent writes that cancel, revoke and restrict nothing. The responses to all others wait for the escrow.
+const UNESCROWED_PATHS: &[&str] = &["/v1/artifacts", "/v1/callbacks", "/v1/identifiers", "/v1/plans"];
 
 // Static header names avoid validating and copying a string for every response.
 static X_SOURCE_NODE: HeaderName = HeaderName::from_static("x-source-node");
@@ -74,6 +73,8 @@ pub async fn front(State(state): State<AppState>, mut request: Request, next: Ne
 
     let mut audited = Audited::begin(&state, &request, trace, template, &path);
     let (method, need) = (request.method().clone(), state.need_of(request.method(), template));
+    let barrier = awaits_escrow(&method, template).then(|| state.extension::<EscrowBarrier>()).flatten();
+    let revision = barrier.map(EscrowBarrier::revision);
     let mut screening = Screening::new(&state, &request, template);
     let answer = match screening.admit(&request, audited.during(|| admit(&state, &request, &path, need))) {
         Err(refusal) => Err(refusal),
@@ -130,12 +131,12 @@ pub async fn front(State(state): State<AppState>, mut request: Request, next: Ne
             None => response,
         },
     };
-    if is_write(&method, template)
+    if let Some(barrier) = barrier
         && response.status().is_success()
-        && (ESCROWED_PATHS.iter().any(|start| path.starts_with(start)) || ESCROWED_ROUTES.contains(&template))
-        && let Some(escrow) = state.extension::<node_storage::restore::EscrowBarrier>()
+        && Some(barrier.revision()) != revision
     {
-        Box::pin(escrow.wait()).await;
+        let escrow = Box::pin(barrier.wait()).await;
+        response.headers_mut().insert(ESCROW_HEADER, HeaderValue::from_static(escrow.as_str()));
     }
     screening.finish(&method, &path, &mut response);
     let headers = response.headers_mut();
@@ -201,6 +202,11 @@ fn admit(
 /// Whether a request counts against the write rate limits.
 pub(crate) fn is_write(method: &Method, template: &str) -> bool {
     !matches!(*method, Method::GET | Method::HEAD) && !POSTED_READS.contains(&template)
+}
+
+fn awaits_escrow(method: &Method, template: &str) -> bool {
+    let is_frequent = || template == "/v1/tasks" || UNESCROWED_PATHS.iter().any(|start| template.starts_with(start));
+    is_write(method, template) && template.starts_with("/v1/") && !is_frequent()
 }
 
 fn limit_writes(state: &AppState, method: &Method, template: &str) -> Result<(), ApiError> {

@@ -1,9 +1,9 @@
 //! The one declaration of what is in a backup, on the standby, and in escrow at other members.
 //!
 //! A file follows the longest entry of `ENTRIES` that names it or a folder above it. Every table is backed up and
-//! mirrored with `records`; [`ESCROWED`] lists those whose later changes also survive a restore.
+//! mirrored with `records`; [`crate::tables`] says whose later changes also survive a restore.
 
-use crate::tables;
+use crate::tables::{ESCROWS, Escrow};
 use consensus_store::Table;
 
 /// Whether a backup has a path.
@@ -129,44 +129,24 @@ const ENTRIES: &[Entry] = &[
     entry("superseded", Backup::Never, Mirror::Never),
 ];
 
-/// The tables of which other members keep an encrypted copy: those that say what exists, who owns it, and its limits.
-///
-/// A table is read whole after each change, so it must be small. After a restore its rows are newer than the files and
-/// the other tables.
-pub const ESCROWED: &[Table] = &[
-    tables::ACCESS,
-    tables::CHIP_PRIVACY,
-    tables::DATASETS,
-    tables::DATASET_COPIES,
-    tables::DATASET_NUMBERS,
-    tables::DATASET_REMOVALS,
-    tables::DATASET_STATE,
-    tables::DISCOUNTS,
-    tables::ELASTIC_POOLS,
-    tables::ENVIRONMENTS,
-    tables::ESCROWED_TASKS,
-    tables::GUEST_BANS,
-    tables::HOSTED_MACHINES,
-    tables::HOSTED_VOLUMES,
-    tables::MACHINES,
-    tables::PLACES,
-    tables::POOL_BOOKING_TERMS,
-    tables::POOL_MACHINE_TERMS,
-    tables::PROJECT_INVITATIONS,
-    tables::PSEUDONYMS,
-    tables::QUOTAS,
-    tables::RESULT_MARKS,
-    tables::SERVICES,
-    tables::SERVICE_KEYS,
-    tables::SKIPPED_VERSIONS,
-    tables::TARIFFS_AND_BUDGETS,
-    tables::VOLUMES,
-    tables::VOLUME_SNAPSHOTS,
-    tables::VOLUME_QUOTAS,
-    tables::WITHDRAWN_TARIFFS,
-    tables::WORKERS,
-    tables::WORKSPACES,
-];
+/// The tables of which other members keep an encrypted copy, whole or in part.
+pub const ESCROWED: &[Table] = PADDED_ESCROWED.0.split_at(PADDED_ESCROWED.1).0;
+
+/// Those tables at the start of an array that could hold all, and their number.
+const PADDED_ESCROWED: &([Table; ESCROWS.len()], usize) = &{
+    let mut tables = [Table(0); ESCROWS.len()];
+    let mut count = 0;
+
+    let mut rest = ESCROWS;
+    while let [(table, escrow), others @ ..] = rest {
+        if !matches!(escrow, Escrow::Omitted(_)) {
+            tables[count] = *table;
+            count += 1;
+        }
+        rest = others;
+    }
+    (tables, count)
+};
 
 /// The small files that are in escrow too. A `*` stands for any name.
 pub const ESCROWED_FILES: &[&str] =

@@ -1,9 +1,12 @@
 //! What features need to know about a restore from a backup. `node-backup` performs it.
 
+use crate::layout::ESCROWED;
 use crate::{Table, tables};
-use consensus_store::{RecordBatch, Records, StoreError};
+use consensus_store::{RecordBatch, Records, StoreError, TableWatch};
+use node_api::backups::EscrowState;
 use node_api::problem::ApiError;
 use serde::{Deserialize, Serialize};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -83,21 +86,44 @@ pub fn take_skipped(records: &Records, batch: &mut RecordBatch, counter: &str) -
     Ok(total.saturating_sub(passed))
 }
 
-/// Lets a response wait until the connected members have the request's writes in escrow. Clones share it.
-#[derive(Clone, Default)]
+/// Lets a response wait until the request's writes are in escrow. Clones share it.
+#[derive(Clone)]
 pub struct EscrowBarrier {
+    writes: Arc<TableWatch>,
+    revision: Arc<Mutex<u64>>,
     requested: watch::Sender<u64>,
-    confirmed: watch::Sender<u64>,
+    confirmed: watch::Sender<(u64, EscrowState)>,
 }
 
 impl EscrowBarrier {
-    /// Waits for a deposit that begins after this call.
-    pub async fn wait(&self) {
+    /// Follows the escrowed tables of `records`.
+    pub fn new(records: &Records) -> Self {
+        Self {
+            writes: records.watch(ESCROWED),
+            revision: Arc::default(),
+            requested: watch::Sender::new(0),
+            confirmed: watch::Sender::new((0, EscrowState::Pending)),
+        }
+    }
+
+    /// Differs between two calls if an escrowed table was written in between.
+    pub fn revision(&self) -> u64 {
+        let mut revision = self.revision.lock().unwrap_or_else(PoisonError::into_inner);
+        *revision += u64::from(!self.writes.take().is_empty());
+        *revision
+    }
+
+    /// Waits for a deposit that begins after this call, and returns what has become of it.
+    pub async fn wait(&self) -> EscrowState {
         self.requested.send_modify(|ticket| *ticket += 1);
         let ticket = *self.requested.borrow();
 
         let mut confirmed = self.confirmed.subscribe();
-        let _ = tokio::time::timeout(BARRIER_TIMEOUT, confirmed.wait_for(|last| *last >= ticket)).await;
+        let deposit = confirmed.wait_for(|(last, _)| *last >= ticket);
+        match tokio::time::timeout(BARRIER_TIMEOUT, deposit).await {
+            Ok(Ok(confirmation)) => confirmation.1,
+            Ok(Err(_)) | Err(_) => EscrowState::Pending,
+        }
     }
 
     /// Has the newest ticket. Read it before a deposit, and [confirm](Self::confirm) it afterwards.
@@ -106,8 +132,8 @@ impl EscrowBarrier {
     }
 
     /// Releases the responses up to `ticket`.
-    pub fn confirm(&self, ticket: u64) {
-        self.confirmed.send_replace(ticket);
+    pub fn confirm(&self, ticket: u64, state: EscrowState) {
+        self.confirmed.send_replace((ticket, state));
     }
 }
 

@@ -78,6 +78,11 @@ impl Access {
         self.read().projects.values().filter(|project| !project.removed).count()
     }
 
+    /// The names of the projects, with the default one.
+    pub fn project_names(&self) -> Vec<String> {
+        self.read().projects.iter().filter(|(_, project)| !project.removed).map(|(name, _)| name.clone()).collect()
+    }
+
     /// The number of users.
     pub fn user_count(&self) -> usize {
         self.read().users.len()

@@ -15,15 +15,17 @@ use eventsource_stream::{EventStreamError, Eventsource as _};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use node_api::backups::{ESCROW_HEADER, EscrowState};
 use node_api::page::{LIMIT_DEFAULT, LIMIT_MAX, Page};
 use node_api::problem::Problem;
 use reqwest::{Method, Request, RequestBuilder, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use std::io::Write as _;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 use takeover::{Nodes, Unanswered};
 use zeroize::Zeroizing;
@@ -238,6 +240,7 @@ impl Client {
     fn send_once(&self, request: RequestBuilder) -> BoxFuture<'_, Result<Response, CliError>> {
         Box::pin(async move {
             let response = self.execute(request).await?;
+            warn_unless_escrowed(&response);
             if response.status().is_success() { Ok(response) } else { Err(problem_of(response).await) }
         })
     }
@@ -554,6 +557,17 @@ impl Client {
             }
         };
         retrying(self.timeout, attempt).await
+    }
+}
+
+/// Warns, once in a process, of a change that a restore could undo.
+fn warn_unless_escrowed(response: &Response) {
+    static WARNED: Once = Once::new();
+
+    if response.headers().get(ESCROW_HEADER).is_some_and(|state| state == EscrowState::Pending.as_str()) {
+        let warning = "warning: the change is made, but has not reached the region's escrow yet. Until it does, a restore \
+                       from an earlier backup would undo it";
+        WARNED.call_once(|| drop(writeln!(std::io::stderr(), "{warning}")));
     }
 }
 

@@ -99,7 +99,14 @@ pub(crate) fn last_successor(records: &Records, mut volume: TaskId) -> Result<Ta
 
 /// Stores who bought a booking, and its name.
 pub(crate) async fn note_booking(records: &Records, id: TaskId, user: String, name: &str) -> Result<(), StoreError> {
-    LABELS.store(records, &id, &Labels { user, name: Some(name.to_owned()), ..Labels::default() }).await
+    let mut batch = RecordBatch::default();
+    put_booking(&mut batch, id, user, name);
+    records.commit(batch).await
+}
+
+/// Like [`note_booking`], as a part of `batch`.
+pub(crate) fn put_booking(batch: &mut RecordBatch, id: TaskId, user: String, name: &str) {
+    LABELS.put(batch, &id, &Labels { user, name: Some(name.to_owned()), ..Labels::default() });
 }
 
 fn id_of(receipt: &Receipt) -> TaskId {

@@ -47,4 +47,4 @@ pub use products::product_of;
 pub use recovery::Recovered;
 pub use service::Accounts;
 pub use settlement::Settlements;
-pub use store::BasisLookup;
+pub use store::{BasisLookup, is_settled_sale};

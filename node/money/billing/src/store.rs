@@ -7,7 +7,8 @@ use consensus_billing::change::Change;
 use consensus_billing::measure::Basis;
 use consensus_billing::observation::TaskFacts;
 use consensus_billing::receipt::BATCH_MAX;
-use consensus_billing::store::{ReadError, Row, Store, Table, Write, parse_key};
+use consensus_billing::run::Side;
+use consensus_billing::store::{ReadError, Row, Store, Table, Write, decode_run, key_bytes, parse_key};
 use consensus_core::negotiation::{Attempt, ChargedRun, RunTime};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, TaskId};
@@ -46,6 +47,12 @@ pub(crate) fn stored(table: Table) -> node_storage::Table<Vec<u8>, Vec<u8>> {
         Table::Payments => tables::PAYMENTS,
         Table::Spending => tables::PROJECT_SPENDING,
     })
+}
+
+/// Whether this region has provided `run`, and closed its meter. Another run under that id would not be charged.
+pub fn is_settled_sale(records: &Records, run: Attempt) -> bool {
+    let Ok(Some(row)) = stored(Table::Runs).get(records, &key_bytes(&[], (run, Side::Provider))) else { return false };
+    !decode_run(&row).is_ok_and(|sale| sale.is_live())
 }
 
 pub(crate) fn failed(error: impl ToString) -> ReadError {

@@ -4,10 +4,11 @@
 //! tolerate, whereas a response from outdated records would stop healthy runs and dispute correct receipts.
 //!
 //! Objects and tasks are merged before placement starts. If a member that was offline then turns out to have the only copy of
-//! something, the node restarts in place to merge it.
+//! something, the node restarts in place to merge it. What neither the escrow nor a custodian confirms is held
+//! (`node_tasks::holds`).
 
-use crate::escrow::{self, Search};
-use crate::report::{LostArray, ObjectsState, REPORT, RestoreReport, RestoreSource, RestoreState};
+use crate::escrow::{self, Confirmed, Search};
+use crate::report::{LostArray, LostElements, ObjectsState, REPORT, RestoreReport, RestoreSource, RestoreState};
 use consensus_base::time::Timestamp;
 use consensus_raft::RegistryHandle;
 use consensus_store::{RecordBatch, Records, StoreError};
@@ -18,6 +19,7 @@ use node_billing::{Accounts, Bookings, Recovered};
 use node_mesh::{MeshHandle, StreamClass};
 use node_storage::restore;
 use node_storage::restore::Restore;
+use node_tasks::holds::{self, ProjectHold};
 use node_tasks::negotiation::TaskReadModel;
 use node_tasks::records::TaskRecords;
 use std::collections::BTreeMap;
@@ -52,12 +54,13 @@ pub struct CatchUp {
 
 impl CatchUp {
     /// Fetches and merges the tasks of the members that respond. It first merges the escrow, so call it before
-    /// placement starts and before any feature has read its rows.
+    /// placement starts and before any feature has read its rows. `projects` lists the projects in the records.
     pub async fn start(
         data_dir: PathBuf,
         records: Records,
         mesh: MeshHandle,
         key: SigningKey,
+        projects: impl FnOnce() -> Result<Vec<String>, Failure> + Send + 'static,
     ) -> Result<Self, Failure> {
         let report = REPORT.get(&records, &())?.map(watch::Sender::new);
         let this = Self { tasks: TaskRecords::new(records), mesh, key: Arc::new(key), report };
@@ -68,7 +71,15 @@ impl CatchUp {
         });
 
         let began = Instant::now();
-        this.merge_escrow(data_dir).await?;
+        let is_first_start = this.report().is_some_and(|report| report.skipped_versions == 0);
+        let awaited_escrow = this.awaits_escrow();
+        let confirmed = this.merge_escrow(data_dir).await?;
+
+        // A later start without news must not bring back the holds that were released.
+        if is_first_start || (awaited_escrow && !this.awaits_escrow()) {
+            let held = this.clone();
+            tokio::task::spawn_blocking(move || held.place_holds(confirmed.as_ref(), projects)).await??;
+        }
 
         let shared = &this;
         let fetch = |member| async move {
@@ -93,6 +104,24 @@ impl CatchUp {
         });
         this.save().await?;
         Ok(this)
+    }
+
+    /// Holds the tasks that are not `confirmed`. Without a current escrow, it holds all projects too. Blocking.
+    fn place_holds(
+        &self,
+        confirmed: Option<&Confirmed>,
+        projects: impl FnOnce() -> Result<Vec<String>, Failure>,
+    ) -> Result<(), Failure> {
+        let records = self.tasks.records();
+        let Some(last) = restore::last(records)? else { return Ok(()) };
+        let hold = ProjectHold { home: self.mesh.me(), since_ms: last.restored_at_ms };
+
+        if confirmed.is_none() {
+            tracing::warn!("no current escrow has returned; holding all projects, see `causeway restore --status`");
+            holds::hold_projects(records, &projects()?, hold)?;
+        }
+        let is_current = |task| confirmed.is_some_and(|confirmed| confirmed.has(task));
+        Ok(holds::hold_tasks(&self.tasks, hold.home, hold.since_ms, &is_current)?)
     }
 
     fn awaits_escrow(&self) -> bool {
@@ -134,19 +163,24 @@ impl CatchUp {
     }
 
     /// Merges the escrow if a member returns it. Version numbers are skipped in any case, because some may have been issued
-    /// while no holder could be reached.
-    async fn merge_escrow(&self, data_dir: PathBuf) -> Result<(), Failure> {
+    /// while no holder could be reached. Returns `None` if there is no deposit, or if it was withdrawn.
+    async fn merge_escrow(&self, data_dir: PathBuf) -> Result<Option<Confirmed>, Failure> {
+        let mut confirmed = None;
         if self.awaits_escrow() {
             let search = self.search_at_start().await?;
+            let is_withdrawn = search.is_withdrawn();
             if let Some(deposit) = search.newest {
                 let tasks = self.tasks.clone();
                 let me = self.mesh.me();
-                let merge = move || -> Result<u64, Failure> {
-                    deposit.merge(tasks.records(), &data_dir)?;
-                    Ok(tasks.merge_escrowed(me)?.tasks)
+                let merge = move || -> Result<(Confirmed, u64), Failure> {
+                    if let Some(last) = restore::last(tasks.records())? {
+                        holds::lift(tasks.records(), last.restored_at_ms)?;
+                    }
+                    Ok((deposit.merge(tasks.records(), &data_dir)?, tasks.merge_escrowed(me)?.tasks))
                 };
 
-                let merged = tokio::task::spawn_blocking(merge).await??;
+                let (rows, merged) = tokio::task::spawn_blocking(merge).await??;
+                confirmed = (!is_withdrawn).then_some(rows);
                 self.update(|report| {
                     report.objects = ObjectsState::Recovered;
                     report.tasks += merged;
@@ -164,7 +198,7 @@ impl CatchUp {
             records.commit(batch).await?;
             self.update(|report| report.skipped_versions = count);
         }
-        Ok(())
+        Ok(confirmed)
     }
 
     /// Fetches the rest, and returns when no member is awaited or after it has cancelled `restart`. `accounts` is `None`
@@ -190,6 +224,13 @@ impl CatchUp {
                 recovered: indices.iter().copied().collect(),
             });
             report.lost_arrays = lost.collect();
+
+            let lost = gaps.elements.iter().take(LISTED_MAX).map(|(id, (name, indices))| LostElements {
+                id: id.to_string(),
+                name: name.clone(),
+                indices: indices.clone(),
+            });
+            report.lost_elements = lost.collect();
         });
         let (mut failing, mut knows_members) = (BTreeMap::new(), false);
         let mut search = Search::default();

@@ -30,8 +30,11 @@ pub(crate) struct RestoreReport {
     pub leases: u64,
     /// Up to 1,000 recovered tasks whose owner is unknown. They are in the project `_restored`.
     pub tasks_without_owner: Vec<String>,
-    /// Up to 1,000 arrays that are newer than the backup. Only the elements that had been created were recovered.
+    /// Up to 1,000 arrays that neither the backup nor the escrow has. Only the elements that had been created were recovered.
     pub lost_arrays: Vec<LostArray>,
+    /// Up to 1,000 arrays with elements that ended after the backup, and whose tasks and results have not returned.
+    #[serde(default)]
+    pub lost_elements: Vec<LostElements>,
     /// The other members.
     pub members: Vec<RestoreSource>,
 }
@@ -58,6 +61,17 @@ pub(crate) struct LostArray {
     pub name: String,
     /// The indices of the elements that were recovered as single tasks. The others never run.
     pub recovered: Vec<u64>,
+}
+
+/// Elements of an array that have ended, and of which only that is known. They do not run again.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub(crate) struct LostElements {
+    /// The array's id.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Their indices.
+    pub indices: Vec<u32>,
 }
 
 /// What was recovered from one member.

@@ -76,7 +76,8 @@ impl Datasets {
             .get(&member)
             .is_some_and(|known| known.active && (trusted.is_empty() || trusted.contains(&known.place.region)));
 
-        let is_allowed = member == self.me || (is_listed && policy.allows_custodian(member));
+        let is_allowed =
+            member == self.me || (is_listed && policy.allows_custodian(member) && !policy.is_on_hold(member));
         is_allowed && self.check_admits("", version, member).is_ok()
     }
 

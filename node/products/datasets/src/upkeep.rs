@@ -128,6 +128,9 @@ impl Datasets {
         }
 
         let access = match last {
+            _ if !was_stored && self.policy(&order.project)?.is_on_hold(member) => {
+                Err(node_tasks::holds::explanation(&order.project))
+            }
             _ if !self.is_reachable(member) => Err(format!("{region} cannot be reached")),
             // Only a new attempt needs a ticket. One that starts without fails at once, and is repeated.
             Some(CopyStatus::Fetching(_)) => {

@@ -102,6 +102,7 @@ impl Services {
         }
         entry.controller.note_regions(now, &self.tasks.connected_regions());
         entry.controller.awaits_volume = self.has_moving_volume(&key.0, entry);
+        entry.controller.is_held = self.is_held(&key.0, entry)?;
         entry.controller.tick(now, load.peak);
         if entry.controller.state().current != version {
             tracing::warn!(project = %key.0, service = %key.1, version, "gave up a broken version of a service");
@@ -114,6 +115,14 @@ impl Services {
             }
         }
         self.store(key, entry).await
+    }
+
+    /// Whether the service may have been taken down since the backup from which the region was restored.
+    fn is_held(&self, project: &str, entry: &Entry) -> Result<bool, StoreError> {
+        let Some(hold) = node_tasks::holds::of_project(&self.records, project)? else { return Ok(false) };
+
+        let created_at = entry.template().created_at.parse::<jiff::Timestamp>();
+        Ok(!created_at.is_ok_and(|at| at.as_millisecond().unsigned_abs() > hold.since_ms))
     }
 
     fn has_moving_volume(&self, project: &str, entry: &Entry) -> bool {

@@ -124,6 +124,9 @@ fn detail(view: &ServiceView, entry: &Entry) -> Option<String> {
     if state.is_expired {
         return Some("it has reached its `max_duration`; `causeway service restart` starts it again".to_owned());
     }
+    if entry.controller.is_held && !state.is_down {
+        return Some(format!("it starts no replica: {}", node_tasks::holds::explanation(&view.project)));
+    }
     if entry.controller.awaits_volume {
         return Some("its volume is being moved; its replicas start again in the new place".to_owned());
     }

@@ -3,6 +3,7 @@
 use crate::app::App;
 use anyhow::Context as _;
 use consensus_registry::Standing;
+use node_access::Access;
 use node_backup::{CatchUp, Depositor, Holder, Schedule};
 use node_billing::{Accounts, Bookings};
 use node_membership::roster::Members;
@@ -50,7 +51,13 @@ pub(super) async fn tasks(app: &mut App) -> anyhow::Result<()> {
     let dictionary: DictionaryService = app.get()?;
     TaskRecords::new(app.records.clone()).serve_copies(&app.mesh, move || dictionary.current());
     let key = app.identity.signing_key().clone();
-    let catch_up = CatchUp::start(app.config.data.dir.clone(), app.records.clone(), app.mesh.clone(), key).await;
+
+    let region = app.config.region.name.clone();
+    let records = app.records.clone();
+    let projects = move || Ok(Access::open(region.as_str(), Some(records))?.project_names());
+
+    let data_dir = app.config.data.dir.clone();
+    let catch_up = CatchUp::start(data_dir, app.records.clone(), app.mesh.clone(), key, projects).await;
     app.provide(catch_up.map_err(anyhow::Error::from_boxed).context("catching up after the restore")?);
     Ok(())
 }

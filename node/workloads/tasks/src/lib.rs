@@ -9,6 +9,7 @@ pub mod copies;
 mod deferred;
 pub mod departures;
 mod document_digests;
+pub mod holds;
 mod image_pins;
 pub mod image_tags;
 pub mod metrics;

@@ -135,7 +135,7 @@ impl Origin {
     }
 
     /// Keeps a task out of the queues for `pause_ms`, so that it neither reserves capacity nor is woken by any.
-    fn defer(&mut self, now: Now, id: TaskId, detail: String, pause_ms: u64, out: &mut Outbox) {
+    pub(super) fn defer(&mut self, now: Now, id: TaskId, detail: String, pause_ms: u64, out: &mut Outbox) {
         let reason = Reason::new(ReasonCode::Queued, detail);
         self.withdraw(id, out);
         self.wait(now, id, reason.clone(), None, out);

@@ -17,7 +17,8 @@
 //! - Lifecycle: `intake`, `placing`, `offers`, `binding`, `running` and `ending`. `planning` makes plans.
 //! - Limits: `projects` counts use, `limiting` enforces quotas, `spending` hard budgets, and `ceiling` tasks' quotes.
 //!   `granting` divides the hard limits among tasks, and `granted` enforces a task's share at any holder.
-//! - Waiting: `enlisting` lists tasks at providers, `prediction` predicts run times, and `deferral` delays starts.
+//! - Waiting: `enlisting` lists tasks at providers, `prediction` predicts run times, `deferral` delays starts, and
+//!   `pausing` keeps single tasks from being placed.
 //! - Choices: `sizing` of default amounts, `flexibility` between spot and guaranteed capacity, `starts` between times.
 //! - Failures: `outage` waits for unreachable runs, and `overdue` keeps them until they are replaced. `retrying`
 //!   decides whether a task runs again, `fallback` from which checkpoint, and `returning` brings it back to its
@@ -50,6 +51,7 @@ mod offers;
 mod ordering;
 mod outage;
 mod overdue;
+mod pausing;
 mod placing;
 mod plan;
 mod planning;
@@ -156,6 +158,8 @@ pub struct Origin {
     waitlists: Waitlists,
     bought: booked::Bought,
     deferrals: deferral::Deferrals,
+    /// The tasks that get no new run, each with the explanation.
+    paused: BTreeMap<TaskId, String>,
     pub(super) predictor: Predictor,
     egress_prices: charging::EgressPrices,
     pub(super) placing: usize,
@@ -184,6 +188,7 @@ impl Origin {
             waitlists: Waitlists::default(),
             bought: Default::default(),
             deferrals: Default::default(),
+            paused: BTreeMap::new(),
             predictor: Predictor::default(),
             egress_prices: Default::default(),
             placing: 0,

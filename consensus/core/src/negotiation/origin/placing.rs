@@ -39,7 +39,8 @@ impl Origin {
     pub(crate) fn begin_round(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
         self.probe_overdue(now, id, out);
         self.follow_booking(id);
-        if self.defer_until_start(now, id, out) || self.seek_inputs(now, id, out) {
+        if self.defer_if_paused(now, id, out) || self.defer_until_start(now, id, out) || self.seek_inputs(now, id, out)
+        {
             return;
         }
         self.choose_capacity(now, id, out);

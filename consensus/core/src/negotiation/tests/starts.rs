@@ -22,6 +22,22 @@ fn market() -> Market {
 }
 
 #[test]
+fn a_paused_task_gets_no_run_until_its_pause_ends_and_a_running_one_goes_on() {
+    let mut market = market();
+    market.submit(1, 1, json!({ "max_runtime": "30m" }));
+    market.pass(1);
+    market.net.update(0, |machine, _| (1..=2).for_each(|n| machine.pause_task(task_id(n), "held".to_owned())));
+
+    market.submit(2, 1, json!({ "max_runtime": "30m" }));
+    market.pass(120);
+    assert_eq!(market.running(), [1]);
+
+    market.net.update(0, |machine, now| machine.unpause_task(now, task_id(2)));
+    market.pass(2);
+    assert_eq!(market.running(), [1, 2]);
+}
+
+#[test]
 fn tasks_wait_for_their_time_or_for_the_best_hour_that_their_deadline_allows() {
     let mut market = market();
     market.submit(1, 1, json!({ "start": "best", "max_runtime": "30m" }));

@@ -104,6 +104,7 @@ impl Bookings {
         negotiation: NegotiationHandle,
         stop: &CancellationToken,
     ) -> Result<Self, StoreError> {
+        recovery::reopen_escrowed(&accounts.store.records)?;
         let (sold, bought) = load(&accounts.store.records)?;
         let (sold, bought) = (Arc::new(Mutex::new(sold)), Arc::new(Mutex::new(bought)));
         let bookings = Self {

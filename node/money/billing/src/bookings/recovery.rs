@@ -2,13 +2,16 @@
 //! It sells nothing until every buyer has responded.
 
 use super::Bookings;
+use super::buying::BOUGHT;
 use super::deposit::Deposit;
 use super::selling::{Request, Response, SOLD, replacing};
 use consensus_billing::{SignedBooking, SignedPurchase};
 use consensus_core::negotiation::Booking;
+use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{MemberId, TaskId};
 use node_api::problem::{ApiError, Code};
 use node_mesh::{Endpoint, StreamClass};
+use node_storage::restore;
 use std::error::Error;
 
 const COPIES: Endpoint<(), Vec<SignedBooking>> = Endpoint::new("bookings.copies").bytes_max(1 << 10, 2 << 20);
@@ -18,12 +21,40 @@ const COPIES_MAX: usize = 1_000;
 const PURCHASES: Endpoint<Option<TaskId>, Vec<(TaskId, SignedPurchase, Response)>> =
     Endpoint::new("bookings.purchases").bytes_max(1 << 10, 2 << 20);
 const PURCHASES_PER_PAGE: usize = 10;
+/// A booking is billed within this time after its end, in ms.
+const BILLED_WITHIN_MS: u64 = 3_600_000;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// Orders the states of one booking: it is extended, and perhaps cancelled at last.
 fn progress(booking: &Booking) -> (usize, bool) {
     (booking.periods.len(), booking.is_cancelled)
+}
+
+/// After a restore, the bookings from the escrow are newer than the ledger. Has those billed again that were not over at
+/// the time of the backup; billing counts each period once. Blocking.
+pub(super) fn reopen_escrowed(records: &Records) -> Result<(), StoreError> {
+    let Some(last) = restore::last(records)?.filter(|last| !last.is_caught_up) else { return Ok(()) };
+    let since_ms = last.backup_at_ms.saturating_sub(BILLED_WITHIN_MS);
+    let mut batch = RecordBatch::default();
+
+    for row in SOLD.rows(records) {
+        let (id, mut sold) = row?;
+        if sold.booking.as_ref().is_some_and(|booking| booking.until().0 >= since_ms) {
+            sold.is_billed = false;
+            SOLD.put(&mut batch, &id, &sold);
+        }
+    }
+
+    for row in BOUGHT.rows(records) {
+        let (id, mut bought) = row?;
+        if bought.booking.is_some() && bought.order.until.0 >= since_ms {
+            bought.is_billed = false;
+            BOUGHT.put(&mut batch, &id, &bought);
+            crate::labels::put_booking(&mut batch, id, bought.user.clone(), &bought.name);
+        }
+    }
+    records.write_unsynced(batch)
 }
 
 impl Bookings {

@@ -8,6 +8,7 @@ use adapter_contract::sync::lock;
 use consensus_store::{RecordBatch, Records, StoreError, TableWatch};
 use cpi::ids::{ContentDigest, MemberId};
 use futures::future::join_all;
+use node_api::backups::EscrowState;
 use node_config::Config;
 use node_membership::known::KnownMembers;
 use node_mesh::{MeshHandle, PeerEvent};
@@ -39,7 +40,7 @@ pub(crate) struct Status {
 }
 
 /// A handle to the running depositor.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Depositor {
     /// Lets responses wait for a deposit.
     pub barrier: EscrowBarrier,
@@ -60,7 +61,7 @@ impl Depositor {
             super::begin_history(&records)?;
         }
 
-        let this = Self::default();
+        let this = Self { barrier: EscrowBarrier::new(&records), status: Arc::default() };
         let driver = Driver {
             handle: this.clone(),
             watch: records.watch(ESCROWED),
@@ -94,6 +95,10 @@ struct Peer {
 }
 
 impl Peer {
+    fn has_deposit(&self) -> bool {
+        self.index.as_ref().is_some_and(|index| !index.sections.is_empty())
+    }
+
     fn has(&self, index: &Index) -> bool {
         let is_same = |last: &Index| last.pieces == index.pieces && last.sections == index.sections;
         self.is_confirmed && self.index.as_ref().is_some_and(is_same)
@@ -123,14 +128,15 @@ impl Driver {
         let mut events = self.mesh.events();
         loop {
             let ticket = *requests.borrow_and_update();
-            let status = match self.round().await {
-                Ok(regions) => Status { regions, error: None },
-                Err(error) => Status { regions: Vec::new(), error: Some(error.to_string()) },
+            let sequence = self.sequence;
+            let (status, state) = match self.round(ticket).await {
+                Ok((regions, state)) => (Status { regions, error: None }, state),
+                Err(error) => (Status { regions: Vec::new(), error: Some(error.to_string()) }, EscrowState::Pending),
             };
             *lock(&self.handle.status) = status;
-            self.handle.barrier.confirm(ticket);
+            self.handle.barrier.confirm(ticket, state);
 
-            if self.read_bytes > 0 {
+            if self.sequence != sequence {
                 let pause_ms = std::mem::take(&mut self.read_bytes) / BYTES_PER_PAUSE_MS;
                 tokio::select! {
                     () = tokio::time::sleep(PAUSE_MIN + Duration::from_millis(pause_ms as u64)) => {}
@@ -158,57 +164,94 @@ impl Driver {
         }
     }
 
-    /// Returns the regions that have the current deposit.
-    async fn round(&mut self) -> Result<Vec<String>, EscrowError> {
-        let holders = escrow_holders(&self.records, &self.members, self.mesh.me())?;
-        for holder in &holders {
-            self.peers.entry(*holder).or_default();
-        }
-
+    /// Returns the regions that have the current deposit, and what that means for the responses up to `ticket`.
+    async fn round(&mut self, ticket: u64) -> Result<(Vec<String>, EscrowState), EscrowError> {
         // After a restore, a deposit would replace the one that this node is waiting for.
         let is_waiting = REPORT.get(&self.records, &())?.is_some_and(|report| report.objects == ObjectsState::Waiting);
-        if self.peers.is_empty() || is_waiting {
-            return Ok(Vec::new());
+        if is_waiting {
+            return Ok((Vec::new(), EscrowState::Pending));
         }
-        if self.is_enabled {
+
+        let me = self.mesh.me();
+        let mut holders = if self.is_enabled { escrow_holders(&self.records, &self.members, me)? } else { Vec::new() };
+        if holders.is_empty() {
+            self.sections.clear();
+        } else {
             self.read_files().await?;
             for _ in 0..READS_MAX {
                 self.read_changes().await?;
             }
         }
 
-        let key = OWN.get(&self.records, &())?.ok_or(EscrowError::Damaged)?.key;
         let digests: Vec<_> = self.sections.values().flatten().map(|(digest, _)| *digest).collect();
         let bytes: usize = self.sections.values().flatten().map(|(_, piece)| piece.0.len()).sum();
         let fits = bytes <= BYTES_MAX && digests.len() <= PIECES_MAX;
-        let current = key.index(self.sequence, self.sections.keys().copied().collect(), digests);
-        let withdrawal = key.index(self.sequence, Vec::new(), Vec::new());
-
-        let mut due = Vec::new();
-        let mut calls = Vec::new();
-        for (member, peer) in &self.peers {
-            let index = if fits && holders.contains(member) { &current } else { &withdrawal };
-            if !peer.has(index) && self.mesh.is_connected(*member) {
-                due.push((*member, index));
-                calls.push(self.send(*member, peer.index.as_ref(), index));
-            }
+        if !fits {
+            holders.clear();
         }
 
-        let results = join_all(calls).await;
-        for ((member, index), result) in due.into_iter().zip(results) {
-            let peer = self.peers.entry(member).or_default();
-            peer.is_confirmed = result.is_ok();
-            match result {
-                Ok(()) => peer.index = Some(index.clone()),
-                Err(error) => tracing::debug!(%member, %error, "failed to update the escrow; will retry"),
-            }
+        // Without a holder, any member may still have a deposit from before this node's start. The withdrawal outranks those.
+        let own = OWN.get(&self.records, &())?.ok_or(EscrowError::Damaged)?;
+        let current = own.key.index(self.sequence, self.sections.keys().copied().collect(), digests);
+        let withdrawn_at = if holders.is_empty() { own.sequence + 1 } else { self.sequence };
+        let withdrawal = own.key.index(withdrawn_at, Vec::new(), Vec::new());
+
+        let members = self.members.load();
+        for member in members.keys().filter(|it| **it != me && (holders.is_empty() || holders.contains(it))) {
+            self.peers.entry(*member).or_default();
         }
+        self.update_peers(&holders, &current, &withdrawal, ticket).await;
 
         if !fits {
             return Err(EscrowError::TooLarge);
         }
-        let confirmed = holders.into_iter().filter(|holder| self.is_enabled && self.peers[holder].has(&current));
-        Ok(confirmed.map(|holder| self.members.region(holder)).collect())
+        let is_withdrawn = holders.is_empty() && !self.peers.values().any(Peer::has_deposit);
+        holders.retain(|holder| self.peers.get(holder).is_some_and(|peer| peer.has(&current)));
+
+        let state = if is_withdrawn {
+            EscrowState::Absent
+        } else if holders.is_empty() {
+            EscrowState::Pending
+        } else {
+            EscrowState::Stored
+        };
+        Ok((holders.into_iter().map(|holder| self.members.region(holder)).collect(), state))
+    }
+
+    /// Sends `current` to the holders and `withdrawal` to the other peers, unless they have it or are not connected.
+    async fn update_peers(&mut self, holders: &[MemberId], current: &Index, withdrawal: &Index, ticket: u64) {
+        let index_for = |member: MemberId| if holders.contains(&member) { current } else { withdrawal };
+        let connected = self.peers.iter().filter(|(member, _)| self.mesh.is_connected(**member));
+        let mut due: BTreeSet<MemberId> =
+            connected.filter(|(member, peer)| !peer.has(index_for(**member))).map(|(member, _)| *member).collect();
+
+        // An unchanged deposit keeps its sequence, and a later withdrawal from another member would outrank it.
+        if due.iter().any(|member| !holders.contains(member)) {
+            due.extend(holders.iter().copied().filter(|holder| self.mesh.is_connected(*holder)));
+        }
+
+        let this = &*self;
+        let update = |member: MemberId| async move {
+            let last = this.peers.get(&member).and_then(|peer| peer.index.as_ref());
+            let result = this.send(member, last, index_for(member)).await;
+
+            // Responses do not wait for a slow second holder.
+            if result.is_ok() && holders.contains(&member) {
+                this.handle.barrier.confirm(ticket, EscrowState::Stored);
+            }
+            result
+        };
+        let calls: Vec<_> = due.iter().copied().map(update).collect();
+        let results = join_all(calls).await;
+
+        for (member, result) in due.into_iter().zip(results) {
+            let peer = self.peers.entry(member).or_default();
+            peer.is_confirmed = result.is_ok();
+            match result {
+                Ok(()) => peer.index = Some(index_for(member).clone()),
+                Err(error) => tracing::debug!(%member, %error, "failed to update the escrow; will retry"),
+            }
+        }
     }
 
     fn forget_written_tables(&mut self) {

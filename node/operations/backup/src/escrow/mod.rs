@@ -1,4 +1,4 @@
-//! The escrow: two other members keep an encrypted copy of what `node_storage::layout` declares, and return it after a
+//! The escrow: two other members keep an encrypted copy of what `node_storage::tables` declares, and return it after a
 //! restore. So objects that are newer than the backup come back with their names and owners.
 //!
 //! ```text
@@ -7,6 +7,9 @@
 //!
 //! The key is random and stored in the records, so only this region's backups and its standby can read a deposit. A
 //! holder can withhold a deposit or return an earlier one, but none from before the backup is applied.
+//!
+//! A region that can keep no deposit current sends a *withdrawal* to every member. A restore that finds no deposit, or a
+//! later withdrawal, holds all projects (`node_tasks::holds`).
 //!
 //! A deposit names the format of its rows. `node-migrate` converts those of an earlier one before they are merged.
 
@@ -20,7 +23,7 @@ mod tests;
 
 pub use depositor::Depositor;
 pub use holder::Holder;
-pub(crate) use retrieval::Search;
+pub(crate) use retrieval::{Confirmed, Search};
 pub(crate) use rows::note_baseline;
 
 use consensus_store::{RecordBatch, Records, StoreError};

@@ -3,10 +3,12 @@
 use super::pieces::Index;
 use super::rows::{self, Rows};
 use super::{BYTES_MAX, EscrowError, FETCH, FIND, Found, OWN, Own};
-use consensus_store::{RecordBatch, Records};
-use cpi::ids::MemberId;
+use consensus_store::{RecordBatch, Records, Table as TableId};
+use cpi::ids::{MemberId, TaskId};
 use futures::future::join_all;
 use node_mesh::MeshHandle;
+use node_storage::tables::{DEFERRED_TASKS, ESCROWED_TASKS};
+use node_tasks::holds::Unreplicated;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -22,6 +24,24 @@ pub(crate) struct Retrieved {
 pub(crate) struct Search {
     responded: BTreeSet<MemberId>,
     pub newest: Option<Retrieved>,
+    /// The highest sequence of a withdrawal that a member has returned.
+    withdrawn_at: Option<u64>,
+}
+
+/// The tasks and arrays whose rows a merged deposit has shown to be current.
+pub(crate) struct Confirmed {
+    /// Whether the backup is at least as new as the deposit.
+    is_backup_newer: bool,
+    /// A deposit of 0.5.0 has no arrays.
+    has_arrays: bool,
+    rows: BTreeSet<Unreplicated>,
+}
+
+impl Confirmed {
+    pub fn has(&self, task: Unreplicated) -> bool {
+        let is_covered = self.has_arrays || matches!(task, Unreplicated::Task(_));
+        is_covered && (self.is_backup_newer || self.rows.contains(&task))
+    }
 }
 
 impl Search {
@@ -54,6 +74,11 @@ impl Search {
         Ok(members)
     }
 
+    /// Whether the escrow was withdrawn after its newest deposit, so that later changes are unknown.
+    pub fn is_withdrawn(&self) -> bool {
+        self.withdrawn_at > self.newest.as_ref().map(|newest| newest.index.sequence)
+    }
+
     async fn consider(
         &mut self,
         own: Own,
@@ -63,7 +88,11 @@ impl Search {
     ) -> Result<(), EscrowError> {
         let index = found.index;
         let best = self.newest.as_ref().map(|newest| newest.index.sequence);
-        if !own.key.has_made(&index) || index.sections.is_empty() || best >= Some(index.sequence) {
+        if !own.key.has_made(&index) || best >= Some(index.sequence) {
+            return Ok(());
+        }
+        if index.sections.is_empty() {
+            self.withdrawn_at = self.withdrawn_at.max(Some(index.sequence));
             return Ok(());
         }
 
@@ -86,11 +115,14 @@ impl Search {
 
 impl Retrieved {
     /// Merges the deposit, unless the backup is newer. No feature may be running. It can be repeated. Blocking.
-    pub fn merge(&self, records: &Records, data_dir: &Path) -> Result<(), EscrowError> {
+    pub fn merge(&self, records: &Records, data_dir: &Path) -> Result<Confirmed, EscrowError> {
+        let is_backup_newer = self.index.sequence <= self.own.sequence;
+        let mut converted = Rows::new();
+
         let mut batch = RecordBatch::default();
-        if self.index.sequence > self.own.sequence {
+        if !is_backup_newer {
             let format = rows::format_of(&self.rows)?;
-            let converted = node_migrate::convert_deposit(&data_dir.join("records"), &format, self.rows.clone())?;
+            converted = node_migrate::convert_deposit(&data_dir.join("records"), &format, self.rows.clone())?;
 
             // The conversion may have moved rows to a table that the depositor did not have.
             let mut sections = self.index.sections.clone();
@@ -101,6 +133,23 @@ impl Retrieved {
         }
 
         rows::forget_baseline(records, &mut batch)?;
-        Ok(records.commit_blocking(batch)?)
+        records.commit_blocking(batch)?;
+
+        // A deposit has only a selection of the tasks, and a late merge leaves the rows that have changed here.
+        let mut confirmed = BTreeSet::new();
+        for ((section, key), value) in &converted {
+            let table = TableId(*section);
+            let task = match <[u8; 16]>::try_from(key.as_slice()).map(TaskId) {
+                Ok(id) if table == ESCROWED_TASKS => Unreplicated::Task(id),
+                Ok(id) if table == DEFERRED_TASKS => Unreplicated::Deferred(id),
+                _ => continue,
+            };
+            if records.get(table, key)?.as_ref() == Some(value) {
+                confirmed.insert(task);
+            }
+        }
+
+        let has_arrays = self.index.sections.contains(&DEFERRED_TASKS.0);
+        Ok(Confirmed { is_backup_newer, has_arrays, rows: confirmed })
     }
 }

@@ -9,6 +9,7 @@ use consensus_store::{Format, RecordBatch, Records, StoreError, Table as TableId
 use cpi::ids::ContentDigest;
 use node_migrate::{BASELINE, DepositRows};
 use node_storage::layout::{ESCROWED, ESCROWED_FILES};
+use node_storage::tables::{Escrow, escrow_of};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
@@ -58,9 +59,18 @@ pub(super) fn read(records: &Records, data_dir: &Path, section: Section) -> Resu
         return Ok(rows);
     }
 
-    for row in records.range(TableId(section), &[], None, false) {
-        let (key, value) = row?;
-        rows.insert((section, key), value);
+    let prefixes: &[&[u8]] = match escrow_of(TableId(section)) {
+        Escrow::Only(prefixes, _) => prefixes,
+        Escrow::Whole | Escrow::Omitted(_) => &[b""],
+    };
+    for prefix in prefixes {
+        for row in records.range(TableId(section), prefix, None, false) {
+            let (key, value) = row?;
+            if !key.starts_with(prefix) {
+                break;
+            }
+            rows.insert((section, key), value);
+        }
     }
     Ok(rows)
 }

@@ -4,8 +4,11 @@ use super::pieces::{Key, Piece};
 use super::rows::{self, Rows};
 use super::{DEPOSIT, Deposit, Depositor, FIND, Holder, OWN, Search, begin_history, note_baseline};
 use consensus_store::{Format, RecordBatch, Records};
+use cpi::ids::TaskId;
+use node_api::backups::EscrowState;
 use node_config::Config;
-use node_storage::tables::VOLUMES;
+use node_storage::tables::{DEFERRED_TASKS, ESCROWED_TASKS, PLACE_NOTES, VOLUMES};
+use node_tasks::holds::Unreplicated;
 use node_testkit::{HOME, HOST, MINUTE, Network, Node};
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -41,9 +44,9 @@ impl Regions {
         Self { home, host, depositor: depositor.unwrap() }
     }
 
-    async fn set(&self, key: u8, value: Option<&[u8]>) {
+    async fn set(&self, key: u8, value: Option<&[u8]>) -> EscrowState {
         set(&self.home.records, key, value);
-        self.depositor.barrier.wait().await;
+        self.depositor.barrier.wait().await
     }
 
     fn back_up(&self, name: &str) -> Records {
@@ -167,10 +170,69 @@ async fn a_deposit_names_its_format_and_a_later_one_is_refused() {
             merged.unwrap();
             assert_eq!(stored, [b"deposited"]);
         } else {
-            assert!(merged.unwrap_err().to_string().contains("needs Causeway 0.9"));
+            assert!(merged.err().unwrap().to_string().contains("needs Causeway 0.9"));
             assert_eq!(stored, [b"current"]);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_barrier_reports_whether_a_holder_has_the_change() {
+    let regions = Regions::start().await;
+    let barrier = &regions.depositor.barrier;
+    let revision = barrier.revision();
+
+    assert_eq!(regions.set(1, Some(b"stored")).await, EscrowState::Stored);
+    assert_eq!([barrier.revision(), barrier.revision()], [revision + 1; 2]);
+
+    regions.home.network.cut_off(HOST);
+    assert_eq!(regions.set(1, None).await, EscrowState::Pending);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_region_without_holders_withdraws_a_deposit_from_before_its_start() {
+    let mut regions = Regions::start().await;
+    regions.set(1, Some(b"old")).await;
+    let backup = regions.back_up("backup");
+    regions.home = regions.home.restart_after(MINUTE).await;
+
+    let home = &regions.home;
+    let mut config = Config::default();
+    config.backup.escrow = false;
+    let members = home.network.members.clone();
+    let depositor = Depositor::start(&config, home.records.clone(), home.mesh.clone(), members, &home.stop).unwrap();
+    assert_eq!(depositor.barrier.wait().await, EscrowState::Absent);
+
+    let mut search = Search::default();
+    search.ask(&backup, &home.mesh, vec![HOST]).await.unwrap();
+    assert!(search.newest.is_none() && search.is_withdrawn());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deposit_confirms_only_the_rows_that_it_has_and_that_were_merged() {
+    let regions = Regions::start().await;
+    let put = |records: &Records, table, key: &[u8], value: &[u8]| {
+        let mut batch = RecordBatch::default();
+        batch.put(table, key, value);
+        records.write_unsynced(batch).unwrap();
+    };
+    let backup = regions.back_up("backup");
+
+    put(&regions.home.records, ESCROWED_TASKS, &[1; 16], b"cancelled");
+    put(&regions.home.records, DEFERRED_TASKS, &[2; 16], b"cancelled");
+    put(&regions.home.records, DEFERRED_TASKS, &[3; 16], b"cancelled");
+    put(&regions.home.records, PLACE_NOTES, b"d of an array", b"");
+    put(&regions.home.records, PLACE_NOTES, b"r of a file", b"");
+    regions.depositor.barrier.wait().await;
+    put(&backup, DEFERRED_TASKS, &[3; 16], b"changed since the restore");
+
+    let mut search = Search::default();
+    search.ask(&backup, &regions.home.mesh, vec![HOST]).await.unwrap();
+    let confirmed = search.newest.unwrap().merge(&backup, regions.home.dir()).unwrap();
+
+    assert_eq!([1, 4].map(|id| confirmed.has(Unreplicated::Task(TaskId([id; 16])))), [true, false]);
+    assert_eq!([2, 3].map(|id| confirmed.has(Unreplicated::Deferred(TaskId([id; 16])))), [true, false]);
+    assert_eq!(backup.range(PLACE_NOTES, &[], None, false).count(), 1);
 }
 
 #[test]

@@ -94,6 +94,8 @@ pub(crate) struct Controller {
     skipped: u32,
     /// Whether one of its volumes is moving. It has no replicas meanwhile.
     pub awaits_volume: bool,
+    /// Whether a restore holds it. It keeps its replicas, and starts no more.
+    pub is_held: bool,
 }
 
 impl Controller {
@@ -107,6 +109,7 @@ impl Controller {
             connected: BTreeMap::new(),
             skipped: 0,
             awaits_volume: false,
+            is_held: false,
         }
     }
 

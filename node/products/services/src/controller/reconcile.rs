@@ -23,7 +23,9 @@ impl Controller {
         let moving = self.spread(now);
         self.retire(now, moving);
         self.yield_to_shutdowns(now);
-        self.launch(now);
+        if !self.is_held {
+            self.launch(now);
+        }
     }
 
     fn enforce_duration(&mut self, now: u64) {

@@ -536,6 +536,25 @@ fn a_service_has_no_replicas_while_its_volume_moves_and_gets_them_back() {
 }
 
 #[test]
+fn a_held_service_keeps_its_replicas_and_starts_no_more() {
+    let mut world = World::serving(spec(2, 2));
+    world.controller.is_held = true;
+    world.run(MINUTE);
+    assert_eq!(world.ready(), [1, 2]);
+
+    // The move of a volume ends the replicas.
+    for awaits_volume in [true, false] {
+        world.controller.awaits_volume = awaits_volume;
+        world.run(10 * MINUTE);
+        assert!(world.open().is_empty());
+    }
+
+    world.controller.is_held = false;
+    world.run(MINUTE);
+    assert_eq!(world.ready(), [3, 4]);
+}
+
+#[test]
 fn only_a_failed_acknowledgement_is_repeated_at_once() {
     let mut world = World::serving(spec(1, 1));
     let number = world.ready()[0];

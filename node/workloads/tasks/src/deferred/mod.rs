@@ -31,6 +31,18 @@ use tokio::sync::{Notify, oneshot};
 
 const DEFERRED: Table<TaskId, (Row, Snapshot)> = Table::bincode::<2>(tables::DEFERRED_TASKS);
 
+/// The stored tasks that have not ended. Blocking.
+pub(crate) fn open_rows(records: &Records) -> Result<Vec<Row>, StoreError> {
+    let mut rows = Vec::new();
+    for stored in DEFERRED.rows(records).values() {
+        let (row, _) = stored?;
+        if row.ended.is_none() {
+            rows.push(row);
+        }
+    }
+    Ok(rows)
+}
+
 /// Resolves once a change is on disk.
 pub(crate) struct Written(oneshot::Receiver<Result<(), StoreError>>);
 
@@ -47,6 +59,8 @@ struct Inner {
     waiters: BTreeMap<TaskId, BTreeSet<TaskId>>,
     /// Tasks whose schedule may have actions.
     changed: BTreeSet<TaskId>,
+    /// Tasks of which more elements have ended than their rows show.
+    unstored: BTreeSet<TaskId>,
     /// Events that watchers have not received.
     events: Vec<TaskEvent>,
     /// What is left of each array's budget, in millionths.
@@ -80,6 +94,7 @@ impl DeferredTasks {
             open: BTreeSet::new(),
             waiters: BTreeMap::new(),
             changed: BTreeSet::new(),
+            unstored: BTreeSet::new(),
             events: Vec::new(),
             funds: BTreeMap::new(),
             repriced: BTreeMap::new(),
@@ -142,6 +157,15 @@ impl DeferredTasks {
         Some((result, Written(written)))
     }
 
+    /// Writes the rows of the arrays whose elements have ended since their last write. A restart finds those ends in the
+    /// elements' tasks, but after a restore the row may be all that is left of them.
+    pub fn store_progress(&self, read_model: &TaskReadModel) {
+        let unstored = std::mem::take(&mut self.lock().unstored);
+        for id in unstored {
+            self.write(read_model, id, |_| ());
+        }
+    }
+
     fn settle<T>(
         &self,
         inner: &mut Inner,
@@ -152,6 +176,7 @@ impl DeferredTasks {
     ) -> Option<T> {
         let task = inner.tasks.load(id)?;
         let seq = task.last_seq();
+        let ended = task.schedule.ended();
         let result = change(task);
         task.record_progress(read_model);
         task.schedule.compact();
@@ -164,6 +189,9 @@ impl DeferredTasks {
             ADMISSIONS.delete(&mut batch, &id);
         } else if done.is_some() || task.last_seq() != seq {
             DEFERRED.put(&mut batch, &id, &task.stored());
+            inner.unstored.remove(&id);
+        } else if task.schedule.ended() != ended {
+            inner.unstored.insert(id);
         }
         if is_over || task.row.ended.is_some() {
             inner.open.remove(&id);

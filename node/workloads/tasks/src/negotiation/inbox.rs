@@ -12,7 +12,7 @@ use consensus_base::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::custody;
 use consensus_core::negotiation::Cause;
 use consensus_core::negotiation::Notice;
-use consensus_core::negotiation::{Attempt, Decline, Message, MessageClass, SignedStatement, open_frame};
+use consensus_core::negotiation::{AskMode, Attempt, Decline, Message, MessageClass, SignedStatement, open_frame};
 use cpi::ids::{ContentDigest, MemberId};
 use cpi::reason::{Reason, ReasonCode};
 use node_membership::known::KnownMembers;
@@ -88,6 +88,7 @@ pub struct Inbox {
     answer: Arc<OnceLock<Responder>>,
     stats: InboxStats,
     held: std::sync::RwLock<Vec<HeldFolders>>,
+    is_settled: OnceLock<Box<dyn Fn(Attempt) -> bool + Send + Sync>>,
 }
 
 /// Returns whether the region holds a folder, such as a dataset, for the tasks of an origin. It must not block.
@@ -120,6 +121,7 @@ pub fn inbox(me: MemberId, federation: Federation, members: KnownMembers) -> (Ar
             answer,
             stats,
             held: Default::default(),
+            is_settled: OnceLock::new(),
         }),
         queues,
     )
@@ -134,6 +136,22 @@ impl Inbox {
     /// Also reports these folders to an origin that asks which of its inputs are here.
     pub fn report_held(&self, folders: HeldFolders) {
         self.held.write().unwrap_or_else(std::sync::PoisonError::into_inner).push(folders);
+    }
+
+    /// Declines the runs for which `is_settled` holds. An origin that was restored may reuse a run's id, and that run
+    /// would get no receipt. After the decline it asks under the next fence. Only the first call counts.
+    pub fn decline_settled(&self, is_settled: impl Fn(Attempt) -> bool + Send + Sync + 'static) {
+        let _ = self.is_settled.set(Box::new(is_settled));
+    }
+
+    /// The settled run that `message` would start again.
+    fn repeated_run(&self, message: &Message) -> Option<Attempt> {
+        let run = match message {
+            Message::Ask(ask) if ask.mode != AskMode::Quote => Attempt { task: ask.task, fence: ask.fence },
+            Message::Award(award) => Attempt { task: award.task, fence: award.fence },
+            _ => return None,
+        };
+        self.is_settled.get()?(run).then_some(run)
     }
 
     fn verify(&self, from: MemberId, envelope: &[u8]) -> Result<Vec<u8>, String> {
@@ -178,6 +196,11 @@ impl Inbox {
                 }
                 message => message,
             };
+            if let Some(run) = self.repeated_run(&message).filter(|run| run.fence.epoch.member == from) {
+                self.decline(from, run, Reason::new(ReasonCode::HoldLost, "that run has ended, and is settled"), 0);
+                continue;
+            }
+
             let is_ask = message.class() == MessageClass::Question;
             let queue = if is_ask { &self.asks } else { &self.contracts };
             match queue.try_send(from, Incoming { from, message, signed, at, trace }) {

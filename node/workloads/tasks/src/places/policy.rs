@@ -1,6 +1,7 @@
 //! What a project's policy allows a member to have.
 
 use super::{POLICIES, failed};
+use crate::holds;
 use consensus_store::{Records, StoreError};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
@@ -20,17 +21,20 @@ pub struct Policy {
     /// `None` allows everything.
     pub(crate) rules: Option<ProjectPolicy>,
     members: Arc<BTreeMap<MemberId, KnownMember>>,
+    /// While a restore holds the project, the rules may be out of date, and it may use only this member.
+    pub(crate) confined_to: Option<MemberId>,
 }
 
 impl Policy {
     /// Reads the policy of `project`.
     pub fn of(records: &Records, members: &KnownMembers, project: &str) -> Result<Self, Reason> {
         let rules = POLICIES.get(records, project).map_err(failed)?;
-        Ok(Self::new(members, project, rules))
+        let confined_to = holds::of_project(records, project).map_err(failed)?.map(|hold| hold.home);
+        Ok(Self { confined_to, ..Self::new(members, project, rules) })
     }
 
     pub(crate) fn new(members: &KnownMembers, project: &str, rules: Option<ProjectPolicy>) -> Self {
-        Self { project: project.to_owned(), rules, members: members.load() }
+        Self { project: project.to_owned(), rules, members: members.load(), confined_to: None }
     }
 
     fn allows(&self, member: MemberId, listed: fn(&ProjectPolicy) -> Option<&[String]>) -> bool {
@@ -56,13 +60,32 @@ impl Policy {
         self.allows_provider(member) || self.allows_custodian(member)
     }
 
+    /// Whether nothing new may go to `member` until the project's hold is released. What it has may stay.
+    pub fn is_on_hold(&self, member: MemberId) -> bool {
+        self.confined_to.is_some_and(|home| home != member)
+    }
+
+    fn check_hold(&self, member: MemberId) -> Result<(), ApiError> {
+        if !self.is_on_hold(member) {
+            return Ok(());
+        }
+        let refusal = self.hold_refusal();
+        Err(ApiError::new(Code::Refused, refusal.detail).reason(refusal.code))
+    }
+
+    pub(crate) fn hold_refusal(&self) -> Reason {
+        self.refusal(&format!("allows no other region for now: {}", holds::explanation(&self.project)))
+    }
+
     /// Refuses a member that may be no provider.
     pub fn check_provider(&self, member: MemberId) -> Result<(), ApiError> {
+        self.check_hold(member)?;
         if self.allows_provider(member) { Ok(()) } else { Err(self.error(member)) }
     }
 
     /// Refuses a member that may not store the project's data.
     pub fn check_storage(&self, member: MemberId) -> Result<(), ApiError> {
+        self.check_hold(member)?;
         if self.allows_storage(member) { Ok(()) } else { Err(self.error(member)) }
     }
 
@@ -89,7 +112,7 @@ pub fn escrow_holders(records: &Records, members: &KnownMembers, me: MemberId) -
     let mut policies = Vec::new();
     for row in POLICIES.rows(records) {
         let (project, rules) = row?;
-        policies.push(Policy { project, rules: Some(rules), members: Arc::clone(&members) });
+        policies.push(Policy { project, rules: Some(rules), members: Arc::clone(&members), confined_to: None });
     }
 
     let others = members.range(me..).skip(1).chain(members.range(..me));
@@ -112,7 +135,17 @@ mod tests {
         });
 
         let rules = rules.map(|rules| serde_json::from_value(rules).unwrap());
-        Policy { project: "p".to_owned(), rules, members: Arc::new(members.collect()) }
+        Policy { project: "p".to_owned(), rules, members: Arc::new(members.collect()), confined_to: None }
+    }
+
+    #[test]
+    fn a_hold_refuses_other_regions_without_excluding_what_they_have() {
+        let held = Policy { confined_to: Some(MemberId(1)), ..policy(None) };
+        assert!(held.check_provider(MemberId(1)).is_ok() && held.allows_storage(MemberId(2)));
+
+        for refused in [held.check_provider(MemberId(2)), held.check_storage(MemberId(2))] {
+            assert!(refused.unwrap_err().detail.contains("`causeway restore --release p`"));
+        }
     }
 
     #[test]

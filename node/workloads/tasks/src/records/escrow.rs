@@ -7,8 +7,8 @@ use super::recovery::{Merged, STAGED};
 use super::rows::{CUSTODY, OPEN, TOMBSTONES};
 use super::{TaskRecords, TaskRecordsError};
 use crate::negotiation::TaskReadModel;
-use consensus_core::negotiation::TaskState;
 use consensus_core::negotiation::recovery::{TaskCopy, UNVERIFIED_OWNER};
+use consensus_core::negotiation::{TaskRecord, TaskState};
 use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
 use node_membership::known::KnownMembers;
@@ -128,6 +128,31 @@ impl TaskRecords {
             ESCROWED.put(batch, &id, &copy);
         }
         Ok(())
+    }
+
+    /// Updates a task's copy at once, if it has one, so that the response to its cancellation can wait for the escrow.
+    pub(crate) fn refresh_escrowed(&self, id: TaskId) -> Result<(), TaskRecordsError> {
+        if !ESCROWED.contains(&self.records, &id)? {
+            return Ok(());
+        }
+        let Some(mut copy) = self.copy_of(id)? else { return Ok(()) };
+        copy.events = self.events(id, copy.custody.events.saturating_sub(EVENTS_MAX), EVENTS_MAX as usize)?;
+
+        let mut batch = RecordBatch::default();
+        ESCROWED.put(&mut batch, &id, &copy);
+        Ok(self.records.write_unsynced(batch)?)
+    }
+
+    /// The open tasks of `me` that have an owner, and no other custodian. Blocking.
+    pub(crate) fn open_without_custodians(&self, me: MemberId) -> Result<Vec<TaskRecord>, TaskRecordsError> {
+        let mut tasks = Vec::new();
+        for id in OPEN.rows(&self.records).keys() {
+            let Some(TaskCopy { record, custody, .. }) = self.copy_of(id?)? else { continue };
+            if custody.origin == me && custody.seats().eq([me]) && record.principal != UNVERIFIED_OWNER {
+                tasks.push(record);
+            }
+        }
+        Ok(tasks)
     }
 
     /// Merges the copies that have returned from the escrow. The negotiator must not be running. Blocking.

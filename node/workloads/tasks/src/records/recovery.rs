@@ -82,6 +82,8 @@ pub struct Gaps {
     pub unverified: Vec<TaskId>,
     /// Arrays of which only elements are left, with the name and the indices of those.
     pub arrays: BTreeMap<TaskId, (String, BTreeSet<u64>)>,
+    /// Arrays with elements that have ended and whose tasks have not returned, with the name and the indices of those.
+    pub elements: BTreeMap<TaskId, (String, Vec<u32>)>,
 }
 
 impl TaskRecords {
@@ -264,6 +266,36 @@ impl TaskRecords {
 }
 
 impl TaskReadModel {
+    /// See [`Gaps::elements`]. It leaves out the arrays that ended before `since`. Blocking.
+    fn lost_elements(&self, since: Timestamp) -> Result<BTreeMap<TaskId, (String, Vec<u32>)>, TaskRecordsError> {
+        let deferred = self.deferred();
+        let mut arrays = Vec::new();
+        deferred.each(|id, _, _| arrays.push(id));
+        arrays.retain(|id| deferred.end_of_parent(*id).flatten().is_none_or(|end| end >= since));
+
+        let mut lost = BTreeMap::new();
+        for id in arrays {
+            let read = deferred.read(id, |array| {
+                let ended = BTreeSet::from_iter(array.ended_tasks());
+                let mut elements = array.created();
+                elements.retain(|(_, element)| ended.contains(element));
+                (array.row.name.clone(), elements)
+            });
+            let Some((name, elements)) = read else { continue };
+
+            let mut indices = Vec::new();
+            for (index, element) in elements {
+                if self.state(element)?.is_none() {
+                    indices.push(index);
+                }
+            }
+            if !indices.is_empty() {
+                lost.insert(id, (name, indices));
+            }
+        }
+        Ok(lost)
+    }
+
     /// Reports this origin's tasks that ended after `since` to billing and credit, which count each run once. Blocking.
     pub fn replay_recovered(&self, since: Timestamp) -> Result<Gaps, TaskRecordsError> {
         let (tasks, mut gaps) = (self.records(), Gaps::default());
@@ -271,6 +303,7 @@ impl TaskReadModel {
         loop {
             let (page, mut ended, mut batch) = (rows.page(BATCH_TASKS)?, Vec::new(), RecordBatch::default());
             if page.is_empty() {
+                gaps.elements = self.lost_elements(since)?;
                 return Ok(gaps);
             }
             for (task, custody) in page {

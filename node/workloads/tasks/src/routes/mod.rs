@@ -4,6 +4,7 @@ mod checkpoint;
 mod documents;
 mod estimate;
 mod events;
+mod holds;
 pub(crate) mod list;
 mod logs;
 mod merged_logs;
@@ -50,6 +51,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         restrictions::get_policy => SignedIn,
         restrictions::set_policy => Region(Users),
         restrictions::remove_policy => Region(Users),
+        holds::restore_holds => Region(Backup),
+        holds::release_restore_hold => Region(Users),
         tasks::cancel => Task(Cancel),
         retry::retry => Task(Submit),
         retry::quote_retry => Task(Submit),

@@ -362,6 +362,7 @@ impl TaskService {
         loop {
             let task = self.find(id)?;
             if task.custody.end.is_some() || task.custody.cancel.is_some() {
+                self.read_model().records().refresh_escrowed(id)?;
                 return Ok(self.view(&task));
             }
             match tokio::time::timeout_at(until, watch.recv()).await {

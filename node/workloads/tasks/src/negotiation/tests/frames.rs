@@ -117,6 +117,45 @@ fn asks_are_shed_while_messages_about_existing_work_are_accepted() {
     assert!(decline.reason.code == ReasonCode::Busy && decline.retry_after_ms > 0, "{decline:?}");
 }
 
+#[test]
+fn a_settled_run_is_declined_and_its_next_attempt_is_accepted() {
+    let origin = MemberId(1);
+    let me = MemberId(2);
+    let (inbox, queues) = inbox(me, FEDERATION, members());
+    let sent = Arc::new(Sent::default());
+    let seal = FrameSigner::new(Arc::new(key(me)), FEDERATION, 1);
+    assert!(queues.answer.set(inbox::Responder { peers: sent.clone(), seal, store: Arc::new(NoResults) }).is_ok());
+    inbox.decline_settled(|run| run.fence.attempt == 1);
+
+    let Submission { task, need, document, .. } = submission(1);
+    let asks = [1, 2].map(|attempt| {
+        Message::Ask(Box::new(Ask {
+            task,
+            fence: Fence { epoch: Epoch { counter: 1, member: origin }, attempt },
+            need: need.clone(),
+            targets: vec![Target { pool: "p".into(), class: "s".into(), variant: 0 }],
+            limits: Limits::default(),
+            mode: AskMode::CommitIf,
+            ttl_ms: 1_000,
+            round: 1,
+            document: Some(document.clone()),
+            custodians: Vec::new(),
+            details: Default::default(),
+        }))
+    });
+    for frame in seal_frames(me, &asks, |body| body) {
+        inbox.on_frame(origin, StreamClass::Negotiation, frame.into());
+    }
+
+    let accepted = queues.asks.try_recv().unwrap().message;
+    assert!(matches!(&accepted, Message::Ask(ask) if ask.fence.attempt == 2), "{accepted:?}");
+    assert!(queues.asks.try_recv().is_none());
+
+    let responses = open_frame(origin, &sent.0.lock().unwrap()[0].1, verify).unwrap().messages;
+    let [(Message::Decline(decline), _)] = &responses[..] else { panic!("{responses:?}") };
+    assert!(decline.fence.attempt == 1 && decline.reason.code.is_retryable(), "{decline:?}");
+}
+
 /// A store that holds exactly one content digest.
 struct OneArtifact(ContentDigest);
 

@@ -1,4 +1,4 @@
-//! Checks before each element starts that its user may still submit, and that its array's budget has money left.
+//! Checks before each element starts that no restore holds it, that its user may still submit, and that its array's budget has money left.
 
 use super::driver::stored_document;
 use crate::deferred::ArrayBudget;
@@ -38,6 +38,12 @@ impl TaskService {
 
     /// Why the element at `position` of the deferred task `id`, which `principal` submitted, must wait.
     pub(super) fn check_release(&self, id: TaskId, position: u32, principal: &str) -> Result<(), Reason> {
+        match crate::holds::of_task(self.store_of_records(), id) {
+            Ok(None) => {}
+            Ok(Some(explanation)) => return Err(Reason::new(ReasonCode::Queued, explanation)),
+            Err(error) => return Err(Reason::new(ReasonCode::Busy, error.to_string())),
+        }
+
         let admission =
             self.deferred_admission(id).map_err(|error| Reason::new(ReasonCode::Busy, error.to_string()))?;
 

@@ -67,6 +67,7 @@ async fn follow(service: &Arc<TaskService>) {
             _ = timer.tick() => {
                 service.deferred().resume().into_iter().for_each(|id| service.observe(id));
                 service.review_arrays();
+                service.deferred().store_progress(service.read_model());
             }
         }
         service.perform();

@@ -208,7 +208,11 @@ impl TaskService {
         match (retried, is_cancelled) {
             (0, true) => Err(TaskError::NoRetry(format!("task {id} is being cancelled: wait for its end first"))),
             (0, false) => Err(TaskError::NoRetry(format!("task {id} has no failed element that can be retried"))),
-            _ => self.get(id),
+            _ => {
+                let released = crate::holds::release_task(self.store_of_records(), id).await;
+                released.map_err(|error| TaskError::Records(error.into()))?;
+                self.get(id)
+            }
         }
     }
 }

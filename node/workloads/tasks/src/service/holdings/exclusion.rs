@@ -21,7 +21,8 @@ pub fn is_excluded(tasks: &TaskReadModel, members: &KnownMembers, me: MemberId, 
     // An unreadable row forbids.
     if task.custody.origin == me {
         let project = Owner::parse(&task.record.principal).project;
-        !Policy::of(tasks.records().records(), members, project).is_ok_and(|policy| policy.allows_storage(member))
+        let policy = Policy::of(tasks.records().records(), members, project);
+        !policy.is_ok_and(|policy| policy.allows_storage(member) && !policy.is_on_hold(member))
     } else {
         !tasks.records().excluded(id).is_ok_and(|excluded| excluded.is_none_or(|all| !all.contains(&member)))
     }

@@ -105,7 +105,34 @@ impl TaskService {
         let project = candidate.owner.project;
         let policy = Policy::of(self.store_of_records(), &self.parts.members, project).map_err(TaskError::Refused)?;
         self.apply_policy(&policy, spec, &all, need, wishes, &mut confinement.restrictions)?;
+        self.apply_hold(&policy, spec, need, wishes, &mut confinement.restrictions)?;
         Ok(confinement)
+    }
+
+    /// While a restore holds the project, admits only a task that has chosen this region, and keeps it from all others.
+    /// Any other is refused, because it would stay confined after the release.
+    fn apply_hold(
+        &self,
+        policy: &Policy,
+        spec: &TaskDocument,
+        need: &Need,
+        wishes: &mut Preferences,
+        recorded: &mut TaskRestrictions,
+    ) -> Result<(), TaskError> {
+        let Some(home) = policy.confined_to else { return Ok(()) };
+        let members = self.parts.members.load();
+        if !members.iter().any(|(member, known)| known.active && *member != home) {
+            return Ok(());
+        }
+
+        let is_allowed_elsewhere = members.keys().any(|it| *it != home && self.is_admitted(&need.residency, *it));
+        if is_allowed_elsewhere && self.chosen_members(spec) != [home] {
+            return Err(TaskError::Refused(policy.hold_refusal()));
+        }
+
+        wishes.durability = Some(Durability::Local);
+        recorded.custody_residency = None;
+        Ok(())
     }
 
     pub(crate) fn is_admitted(&self, residency: &[String], member: MemberId) -> bool {

@@ -1,0 +1,46 @@
+//! The holds in `causeway restore --status`, and `causeway restore --release`.
+
+use axum::http::Method;
+use node_api::backups::{ProjectHoldView, RestoreHolds};
+use node_cli::Context;
+use node_cli::client::{Extra, encode};
+use node_cli::exit::{CliError, Exit};
+
+/// The tasks that are named for each project. JSON has all.
+const TASKS_SHOWN: usize = 20;
+
+pub(super) async fn fetch(context: &Context) -> Result<Vec<ProjectHoldView>, CliError> {
+    let response = context.client()?.get("/v1/restore/holds", Vec::new()).await?;
+    let holds: RestoreHolds = serde_json::from_value(response).map_err(anyhow::Error::from)?;
+    Ok(holds.projects)
+}
+
+pub(super) fn show(holds: &[ProjectHoldView], context: &Context) {
+    let say = |line: String| context.output.say(line);
+    for hold in holds {
+        say(format!("project {} is held, because changes since the backup may be lost:", hold.project));
+        if hold.is_confined {
+            say("  its policy may be out of date, so nothing new goes to another region".to_owned());
+        }
+        for service in &hold.services {
+            say(format!("  service {service} starts no replica"));
+        }
+
+        for task in hold.tasks.iter().take(TASKS_SHOWN) {
+            say(format!("  task {task} starts no new run"));
+        }
+        if hold.tasks.len() > TASKS_SHOWN {
+            say(format!("  and {} more tasks", hold.tasks.len() - TASKS_SHOWN));
+        }
+        say(format!("  repeat the cancellations and restrictions made since, and then run: {}", hold.command));
+    }
+}
+
+pub(super) async fn release(projects: &[String], context: &Context) -> Result<Exit, CliError> {
+    let client = context.client()?;
+    for project in projects {
+        client.call(Method::DELETE, &format!("/v1/restore/holds/{}", encode(project)), Extra::default()).await?;
+        context.output.say(format!("released project {project}"));
+    }
+    Ok(Exit::Ok)
+}
