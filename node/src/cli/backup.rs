@@ -404,7 +404,7 @@ pub(super) async fn status(context: &Context) -> Result<Exit, CliError> {
         "no other member has this region's vault, plugins or work orders: repeat the changes made to them since the \
          backup. Tasks submitted since then send no `notify` messages",
     );
-    super::holds::show(&holds, context);
+    super::holds::show(&holds, context).await?;
     Ok(Exit::Ok)
 }
 

@@ -15,7 +15,13 @@ pub(super) async fn fetch(context: &Context) -> Result<Vec<ProjectHoldView>, Cli
     Ok(holds.projects)
 }
 
-pub(super) fn show(holds: &[ProjectHoldView], context: &Context) {
+/// The task's name and id, or only its id if the caller may not see it.
+async fn describe_task(id: &str, context: &Context) -> Result<String, CliError> {
+    let task = context.client()?.get(&format!("/v1/tasks/{}", encode(id)), Vec::new()).await.unwrap_or_default();
+    Ok(task["name"].as_str().map_or_else(|| id.to_owned(), |name| format!("{name} ({id})")))
+}
+
+pub(super) async fn show(holds: &[ProjectHoldView], context: &Context) -> Result<(), CliError> {
     let say = |line: String| context.output.say(line);
     for hold in holds {
         say(format!("project {} is held, because changes since the backup may be lost:", hold.project));
@@ -27,13 +33,14 @@ pub(super) fn show(holds: &[ProjectHoldView], context: &Context) {
         }
 
         for task in hold.tasks.iter().take(TASKS_SHOWN) {
-            say(format!("  task {task} starts no new run"));
+            say(format!("  task {} starts no new run", describe_task(task, context).await?));
         }
         if hold.tasks.len() > TASKS_SHOWN {
             say(format!("  and {} more tasks", hold.tasks.len() - TASKS_SHOWN));
         }
         say(format!("  repeat the cancellations and restrictions made since, and then run: {}", hold.command));
     }
+    Ok(())
 }
 
 pub(super) async fn release(projects: &[String], context: &Context) -> Result<Exit, CliError> {
