@@ -17,7 +17,8 @@
 //! - Lifecycle: `intake`, `placing`, `offers`, `binding`, `running` and `ending`. `planning` makes plans.
 //! - Limits: `projects` counts use, `limiting` enforces quotas, `spending` hard budgets, and `ceiling` tasks' quotes.
 //!   `granting` divides the hard limits among tasks, and `granted` enforces a task's share at any holder.
-//! - Waiting: `enlisting` lists tasks at providers, `prediction` predicts run times, and `deferral` delays starts.
+//! - Waiting: `enlisting` lists tasks at providers, `prediction` predicts run times, `deferral` delays starts, and
+//!   `pausing` keeps single tasks from being placed.
 //!   `rechecking` has the digests confirmed before a task fails by them.
 //! - Choices: `sizing` of default amounts, `flexibility` between spot and guaranteed capacity, `starts` between times.
 //! - Failures: `outage` waits for unreachable runs, and `overdue` keeps them until they are replaced. `retrying`
@@ -51,6 +52,7 @@ mod offers;
 mod ordering;
 mod outage;
 mod overdue;
+mod pausing;
 mod placing;
 mod plan;
 mod planning;
@@ -159,6 +161,8 @@ pub struct Origin {
     bought: booked::Bought,
     deferrals: deferral::Deferrals,
     rechecks: rechecking::Rechecks,
+    /// The tasks that get no new run, each with the explanation.
+    paused: BTreeMap<TaskId, String>,
     pub(super) predictor: Predictor,
     egress_prices: charging::EgressPrices,
     pub(super) placing: usize,
@@ -188,6 +192,7 @@ impl Origin {
             bought: Default::default(),
             deferrals: Default::default(),
             rechecks: Default::default(),
+            paused: BTreeMap::new(),
             predictor: Predictor::default(),
             egress_prices: Default::default(),
             placing: 0,
