@@ -1,6 +1,6 @@
 //! The holds in `causeway restore --status`, and `causeway restore --release`.
 
-use axum::http::Method;
+use crate::http::Method;
 use node_api::backups::{ProjectHoldView, RestoreHolds};
 use node_cli::Context;
 use node_cli::client::{Extra, encode};

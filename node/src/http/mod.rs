@@ -1,10 +1,11 @@
 //! The node's HTTP API: the routers of all features, merged behind the shared middleware.
 
+pub(crate) mod starting;
 #[cfg(test)]
 mod tests;
 pub(crate) mod watch;
 
-pub(crate) use axum::http::Extensions;
+pub(crate) use axum::http::{Extensions, Method};
 
 use crate::app::features;
 use axum::Router;

@@ -1,3 +1,5 @@
+//! Signed refusals, and the status that follows from them.
+
 use super::message::{SignedRefusal, caller_of, request};
 use super::*;
 
