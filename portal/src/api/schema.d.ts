@@ -2084,6 +2084,22 @@ export interface paths {
 		};
 		get: operations["backups_restore_report"];
 	};
+	"/v1/restore/holds": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["backups_restore_holds"];
+	};
+	"/v1/restore/holds/{project}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		delete: operations["backups_release_restore_hold"];
+	};
 	"/v1/ring": {
 		parameters: {
 			query?: never;
@@ -2372,6 +2388,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["settlement_close"];
+	};
+	"/v1/status": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["node_status"];
 	};
 	"/v1/storage": {
 		parameters: {
@@ -4208,14 +4232,22 @@ export interface components {
 		};
 		DocumentView: {
 			document: components["schemas"]["TaskSpec"];
+			parents?: string[];
 			stated_sha256?: {
+				[key: string]: string;
+			};
+			task_inputs?: {
 				[key: string]: string;
 			};
 			yaml: string;
 		};
 		DocumentWithDigests: {
 			document: components["schemas"]["TaskSpec"];
+			parents?: string[];
 			stated_sha256?: {
+				[key: string]: string;
+			};
+			task_inputs?: {
 				[key: string]: string;
 			};
 			yaml: string;
@@ -4839,6 +4871,11 @@ export interface components {
 			name: string;
 			recovered: number[];
 		};
+		LostElements: {
+			id: string;
+			indices: number[];
+			name: string;
+		};
 		MachineAccess: {
 			host: string;
 			notes?: string | null;
@@ -5050,6 +5087,7 @@ export interface components {
 			digest?: string | null;
 			files?: number | null;
 			from?: string | null;
+			partial?: boolean;
 			pools?: string[];
 			residency?: string[] | null;
 			site_folder?: string | null;
@@ -5188,6 +5226,15 @@ export interface components {
 			region: string;
 			relays: boolean;
 			uses_relays: boolean;
+		};
+		NodeRefusal: "expelled" | "keys_retired";
+		NodeState: "serving" | "waiting" | "keys_retired" | "expelled";
+		NodeStatus: {
+			claims: components["schemas"]["RefusalClaim"][];
+			next_step: string;
+			state: components["schemas"]["NodeState"];
+			summary: string;
+			waiting_for?: string | null;
 		};
 		Nothing: Record<string, never>;
 		Notification: {
@@ -7154,6 +7201,7 @@ export interface components {
 			variant: number;
 		};
 		Placement: {
+			accept_unisolated?: components["schemas"]["RegionName"][];
 			affinity?: components["schemas"]["Affinity"][];
 			cities?: string[];
 			classification?: string | null;
@@ -7470,6 +7518,13 @@ export interface components {
 			type: string;
 		};
 		Product: "compute" | "spot" | "service" | "workspace" | "booking" | "booked_run" | "cancellation_fee" | "machine" | "reservation" | "storage" | "egress";
+		ProjectHoldView: {
+			command: string;
+			is_confined: boolean;
+			project: string;
+			services: string[];
+			tasks: string[];
+		};
 		ProjectInvitation: {
 			creates_account: boolean;
 			expires_at: string;
@@ -7635,6 +7690,7 @@ export interface components {
 		Readiness: {
 			checks: components["schemas"]["Check"][];
 			ready: boolean;
+			status?: components["schemas"]["NodeStatus"];
 		};
 		Reason: {
 			code: components["schemas"]["ReasonCode"];
@@ -7727,6 +7783,10 @@ export interface components {
 		RecurringKind: "home" | "replicas" | "machine" | "datasets";
 		RedeemLoginLink: {
 			code: string;
+		};
+		RefusalClaim: {
+			refusal: components["schemas"]["NodeRefusal"];
+			region: string;
 		};
 		RefusalView: {
 			clause: string;
@@ -7898,11 +7958,15 @@ export interface components {
 		RestartService: {
 			version?: number | null;
 		};
+		RestoreHolds: {
+			projects: components["schemas"]["ProjectHoldView"][];
+		};
 		RestoreReport: {
 			backup_at: string;
 			finished: boolean;
 			leases: number;
 			lost_arrays: components["schemas"]["LostArray"][];
+			lost_elements?: components["schemas"]["LostElements"][];
 			members: components["schemas"]["RestoreSource"][];
 			objects?: components["schemas"]["ObjectsState"];
 			skipped_versions?: number;
@@ -19615,6 +19679,56 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	backups_restore_holds: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RestoreHolds"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	backups_release_restore_hold: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				project: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	members_ring: {
 		parameters: {
 			query?: never;
@@ -20976,6 +21090,25 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	node_status: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["NodeStatus"];
+				};
+			};
+			500: components["responses"]["E500"];
 		};
 	};
 	artifacts_storage: {
