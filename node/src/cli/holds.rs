@@ -38,6 +38,9 @@ pub(super) async fn show(holds: &[ProjectHoldView], context: &Context) -> Result
         if hold.tasks.len() > TASKS_SHOWN {
             say(format!("  and {} more tasks", hold.tasks.len() - TASKS_SHOWN));
         }
+        if !hold.tasks.is_empty() {
+            say("  what has ended since the backup would run and be charged again, so cancel that first".to_owned());
+        }
         say(format!("  repeat the cancellations and restrictions made since, and then run: {}", hold.command));
     }
     Ok(())

@@ -348,6 +348,46 @@ async fn decisions_since_the_backup_return_from_the_escrow_or_are_held() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tasks_that_ended_since_the_backup_stay_ended_although_the_escrow_is_late() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let config = ring.nodes[0].config.clone();
+    let client = ring.client(0).unwrap();
+    let mut ids = Vec::new();
+    for (name, script) in [("done", "until [ -e go ]; do sleep 0.1; done; touch out"), ("stopped", "sleep 600")] {
+        let mut document = shell_task(name, script, &["r1"]);
+        document["max_runtime"] = "600s".into();
+        let id = submit(&client, &document, name).await.unwrap()["id"].as_str().unwrap().to_owned();
+        ring.wait_for_state(0, &id, "running").await;
+        ids.push(id);
+    }
+    let file = back_up(&ring, 0, &[]);
+
+    release(&ring, 1);
+    ring.wait_for_state(0, &ids[0], "succeeded").await;
+    succeed(&ring, 0, &["task", "cancel", "stopped", "--yes"]);
+    ring.wait_for_state(0, &ids[1], "cancelled").await;
+
+    lose(&mut ring, 0);
+    restore(&ring, 0, &file);
+    succeed(&ring, 0, &["registry", "recover", "--yes", "--config", text(&config)]);
+    ring.nodes[1].kill().unwrap();
+    start(&mut ring, 0).await;
+    let held = ring.get(0, "/v1/restore/holds").await.unwrap();
+    assert_eq!(held["projects"][0]["tasks"].as_array().unwrap().len(), 2, "{held}");
+
+    start(&mut ring, 1).await;
+    ring.wait_for(0, "/v1/restore", |report| report["finished"] == true).await;
+    assert_eq!(ring.get(0, "/v1/restore/holds").await.unwrap()["projects"], json!([]));
+
+    for (id, state) in ids.iter().zip(["succeeded", "cancelled"]) {
+        let task = ended(&ring.client(0).unwrap(), id, WAIT_TIMEOUT).await.unwrap();
+        assert_eq!(task["state"], state, "{task}");
+        let receipts = ring.get(1, &format!("/v1/receipts?task={id}")).await.unwrap();
+        assert_eq!(receipts["items"].as_array().unwrap().len(), 1, "{receipts}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_node_catches_up_and_keeps_its_runs_although_a_partner_is_late() {
     let mut ring = Ring::start(RingOptions { nodes: 4, ..RingOptions::default() }).await.unwrap();
     voters(&ring, 0, 3).await.unwrap();

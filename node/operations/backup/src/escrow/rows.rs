@@ -9,7 +9,7 @@ use consensus_store::{Format, RecordBatch, Records, StoreError, Table as TableId
 use cpi::ids::ContentDigest;
 use node_migrate::{BASELINE, DepositRows};
 use node_storage::layout::{ESCROWED, ESCROWED_FILES};
-use node_storage::tables::{Escrow, escrow_of};
+use node_storage::tables::{ESCROWED_TASKS, Escrow, escrow_of};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
@@ -120,7 +120,9 @@ pub(super) fn merge(
         let names: BTreeSet<_> = deposit.keys().filter(|name| name.0 == section).chain(local.keys()).collect();
 
         for name in names.into_iter().filter(|name| local.get(*name) != deposit.get(*name)) {
-            if local.get(name).map(|value| ContentDigest::of(value)) != BASELINE.get(records, name)? {
+            // Rows of this table are only copies, which are merged with their tasks afterwards.
+            let is_copy = section == ESCROWED_TASKS.0;
+            if !is_copy && local.get(name).map(|value| ContentDigest::of(value)) != BASELINE.get(records, name)? {
                 continue;
             }
             match (section, deposit.get(name)) {

@@ -4,9 +4,10 @@
 //! of new ones, and run again those that have ended since the backup.
 
 use super::recovery::{Merged, STAGED};
-use super::rows::{CUSTODY, OPEN, TOMBSTONES};
+use super::rows::{CUSTODY, EVENTS, OPEN, TOMBSTONES};
 use super::{TaskRecords, TaskRecordsError};
 use crate::negotiation::TaskReadModel;
+use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::recovery::{TaskCopy, UNVERIFIED_OWNER};
 use consensus_core::negotiation::{TaskRecord, TaskState};
 use consensus_store::RecordBatch;
@@ -114,6 +115,28 @@ fn select(mut copies: Vec<TaskCopy>, kept: &BTreeSet<TaskId>) -> Vec<TaskCopy> {
     copies
 }
 
+/// What an open task becomes when its copy returns. If the escrow is late, `known` has been written since the restore, and
+/// would outrank the copy. The task then gains its owner, its cancellation and, unless it runs again already, its end.
+fn reconcile(escrowed: TaskCopy, mut known: CustodyRecord) -> TaskCopy {
+    let theirs = &escrowed.custody;
+    if known.fence <= theirs.fence && known.version() < theirs.version() {
+        return escrowed;
+    }
+
+    let is_bound_again = known.runs > theirs.runs || known.binding.as_ref().is_some_and(|it| it.fence > theirs.fence);
+    if theirs.end.is_some() && !is_bound_again {
+        let CustodyRecord { promised, written, revision, .. } = known;
+        let custody = CustodyRecord { promised, written, revision: revision + 1, ..escrowed.custody };
+        return TaskCopy { custody, ..escrowed };
+    }
+
+    if known.cancel.is_none() && known.end.is_none() && theirs.cancel.is_some() {
+        known.cancel.clone_from(&theirs.cancel);
+        known.revision += 1;
+    }
+    TaskCopy::new(escrowed.record, known)
+}
+
 impl TaskRecords {
     /// Adds the copy of an ended task to `batch` if it has no other custodian, so that it reaches the escrow with that write.
     pub(crate) fn put_escrowed(
@@ -164,9 +187,9 @@ impl TaskRecords {
                 continue;
             }
 
-            // If the escrow is late, the task may have been placed again. It then gains only its owner.
-            if let Some(known) = self.copy_of(task)?.filter(|known| known.custody.fence > copy.custody.fence) {
-                copy = TaskCopy::new(copy.record, known.custody);
+            if let Some(known) = self.custody(task)?.filter(|known| !known.closed) {
+                copy = reconcile(copy, known);
+                EVENTS.rows(&self.records).within(&task).after(&(task, copy.custody.events)).delete(&mut batch)?;
             }
             STAGED.put(&mut batch, &(task, me), &copy);
         }
