@@ -101,14 +101,13 @@ export default function Identifiers(): ReactNode {
             options={['active', 'retired', 'all', 'pending'].map((value) => ({ value, label: stateLabel(value) }))}
           />
         </div>
+        {prefix && namesChip(prefix) && <ResolvedChip cpi={prefix} />}
         <DataTable
           label={t.title}
           query={query}
           paging={paging}
           rowKey={(row) => row.key + row.owner}
-          empty={
-            prefix && namesChip(prefix) ? <ResolvedChip cpi={prefix} /> : <Notice title={t.none}>{t.noneHelp}</Notice>
-          }
+          empty={<Notice title={t.none}>{t.noneHelp}</Notice>}
           columns={[
             {
               title: t.key,
