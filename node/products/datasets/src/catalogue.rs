@@ -162,6 +162,7 @@ impl Datasets {
                 version.note_stored(self.me);
                 VERSIONS.put(batch, &key, &version);
                 DROPS.delete(batch, &(self.me, version.id));
+                REMOVALS.delete(batch, &(self.me, version.id));
             }
         }
         Ok(())

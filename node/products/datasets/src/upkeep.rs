@@ -2,13 +2,14 @@
 
 use crate::egress::Cover;
 use crate::protocol::{CopyStatus, KEEP, Keep};
-use crate::rows::{DROPS, ORDERS, Order, VERSIONS, version_key};
+use crate::rows::{DROPS, ORDERS, Order, REMOVALS, RemovalState, VERSIONS, version_key};
 use crate::{Datasets, failed};
 use adapter_contract::sync::lock;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use futures::future::join_all;
 use node_telemetry::background;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -61,7 +62,21 @@ impl Datasets {
 
     /// Sends the pending deletions to the connected regions, or `only` to one.
     pub(crate) async fn send_drops(&self, only: Option<MemberId>) -> Result<(), Reason> {
-        let drops: Vec<_> = DROPS.rows(self.records()).collect::<Result<_, _>>().map_err(failed)?;
+        let mut drops: BTreeMap<_, _> = DROPS.rows(self.records()).collect::<Result<_, _>>().map_err(failed)?;
+
+        // A deletion that was in flight when its purge was ordered has taken the row of both.
+        for row in REMOVALS.rows(self.records()) {
+            let (key, removal) = row.map_err(failed)?;
+            if removal.state != RemovalState::Ordered || self.has_left(key.0) {
+                continue;
+            }
+
+            let version = VERSIONS.get(self.records(), &removal.dataset).map_err(failed)?;
+            if version.is_none_or(|version| !version.stored_in.contains(&key.0)) {
+                drops.insert(key, removal.content);
+            }
+        }
+
         let mut failing = None;
         for ((member, id), content) in drops {
             let is_member = !self.has_left(member);
@@ -72,7 +87,8 @@ impl Datasets {
             if member == self.me {
                 // A new upload of the same content may take the copy back.
                 let _lock = self.catalogue_lock.lock().await;
-                if DROPS.contains(self.records(), &(member, id)).map_err(failed)? {
+                let is_purge = REMOVALS.contains(self.records(), &(member, id)).map_err(failed)?;
+                if is_purge || DROPS.contains(self.records(), &(member, id)).map_err(failed)? {
                     self.deliver_drop(member, id, content).await?;
                 }
             } else if is_member && self.deliver_drop(member, id, content).await.is_err() {

@@ -138,6 +138,24 @@ async fn a_purge_is_listed_until_an_absent_region_confirms_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_purge_that_is_ordered_while_a_deletion_is_in_flight_is_sent_too() {
+    let (_network, home, host) = regions().await;
+    home.put(NAME).await;
+    home.copy_to(HOST).await;
+
+    // The host cannot respond to the deletion while this lock is held.
+    let busy = host.datasets.copies_lock.lock().await;
+    home.datasets.remove_copy(&home.entry(), HOST).await.unwrap();
+    run_for(SECOND).await;
+    home.datasets.remove_copy_with(&home.entry(), HOST, true).await.unwrap();
+    drop(busy);
+
+    run_for(60 * SECOND).await;
+    let holdings = crate::holdings::read(home.datasets.records(), HOME, PROJECT).unwrap();
+    assert_eq!(holdings.iter().map(|holding| holding.describe("host")).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refused_order_is_not_repeated() {
     let (network, home, host) = regions().await;
     let settings = DatasetCacheSettings { guest_bytes_max: Some(1), ..Default::default() };
