@@ -25,7 +25,7 @@ pub(crate) struct Fetching {
     cancel: CancellationToken,
 }
 
-fn health(store: &ArtifactStore, copy: Option<&StoredCopy>) -> CopyHealth {
+pub(crate) fn health(store: &ArtifactStore, copy: Option<&StoredCopy>) -> CopyHealth {
     let Some(copy) = copy else { return CopyHealth::Absent };
     let pinned = store.artifacts_of(copy.pin);
 

@@ -5,7 +5,8 @@
 //! the copy's share of common chunks changes (`sharing`), and the home then begins another.
 
 use crate::catalogue::reference;
-use crate::protocol::{DROP, LATE_DROP, RENT, Rent};
+use crate::copies::health;
+use crate::protocol::{CopyHealth, DROP, LATE_DROP, RENT, Rent};
 use crate::rows::{COPIES, Content, PURCHASES, Purchase, SALES, Sale, StoredCopy, VERSIONS, Version, VersionKey};
 use crate::{Datasets, failed};
 use adapter_contract::sync::lock;
@@ -124,6 +125,12 @@ impl Datasets {
             (None, Some(copy)) if rent.is_new => {
                 // A home that was restored from a backup may have forgotten a rental.
                 self.end_sales(home, rent.version).await?;
+
+                // A restore here may have returned the copy's row without its files. Its repair begins a rental.
+                let checked = copy.clone();
+                if self.with_store(move |store| Ok(health(store, Some(&checked)))).await? != CopyHealth::Whole {
+                    return Ok(None);
+                }
 
                 let whole = self.whole_rent(home, rent.version, copy, None).await?;
                 let sale = Sale { version: rent.version, period: self.due_rent(home, &rent, &whole).await? };

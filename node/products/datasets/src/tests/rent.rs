@@ -1,10 +1,13 @@
 //! What a home pays for its copies in another region.
 
+use super::copies::lose_file;
 use super::{NAME, regions};
+use crate::protocol::Rent;
+use crate::random_id;
 use crate::rows::{DROPS, PURCHASES};
 use consensus_core::negotiation::Input;
 use node_testkit::{
-    DAY, HOME, HOST, HOUR, MINUTE, MONTH_END, POOL, SECOND, agreed_receipts, assert_charged, run_for, skip,
+    DAY, HOME, HOST, HOUR, MINUTE, MONTH_END, POOL, PROJECT, SECOND, agreed_receipts, assert_charged, run_for, skip,
 };
 
 #[tokio::test(start_paused = true)]
@@ -35,6 +38,19 @@ async fn a_rental_whose_first_response_was_lost_is_paid_for_once() {
     network.reconnect(HOST);
     run_for(MINUTE).await;
     assert_charged(&home.node, &host.node, &[DAY]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_rental_begins_for_a_copy_whose_files_are_missing() {
+    let (_network, home, host) = regions().await;
+    home.put(NAME).await;
+    home.copy_to(HOST).await;
+
+    // As after the host's restore: the escrow returns the copy's row, but not its files.
+    lose_file(&host);
+    let project = home.datasets.project_for(HOST, PROJECT).unwrap();
+    let rent = Rent { id: random_id(), version: home.entry().1.id, is_new: true, project, has_other_copy: true };
+    assert!(host.datasets.sell(HOME, rent).await.unwrap().is_none());
 }
 
 #[tokio::test(start_paused = true)]
