@@ -2,8 +2,8 @@
 
 use crate::durability::backup;
 use crate::money::budgets::{document, start};
-use crate::money::tariffs::{cli, prints};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items};
+use crate::money::tariffs::{cli, file, prints};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, shell_task, submit};
 use serde_json::{Value, json};
 
 /// Saves only when it is stopped, and succeeds only from that checkpoint.
@@ -99,6 +99,26 @@ async fn only_its_tasks_run_on_a_booking_and_only_the_booking_is_charged() {
     assert_eq!(done["state"], "succeeded", "{done}");
     let receipts = buyer.get(&format!("/v1/receipts?task={task}"), vec![]).await.unwrap();
     assert!(items(&receipts).iter().all(|receipt| receipt["amount_micro"] == 0), "{receipts}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_task_on_a_booking_needs_no_price_of_its_own() {
+    let ring = Ring::start(RingOptions { nodes: 2, servers: 1, ..RingOptions::default() }).await.unwrap();
+    let pool = "pool add chips --backend local --servers 1 --cores 8 --memory 16G --storage 10G --chip RTX4090 --chips 8 \
+        --currency CNY --chip-price 18";
+    prints(&ring, 0, pool, 0, "");
+    prints(&ring, 1, "booking create paid --provider r0 --pool chips --for 14d -y", 0, "active");
+
+    let mut task = shell_task("cores", "touch out", &["r0"]);
+    task["placement"] = json!({ "filter": "pool = chips" });
+    let plan = format!("task plan {}", file(&ring, "cores.json", &task.to_string()));
+    ring.wait_for_output(1, &plan, "has no core price").await;
+
+    task["booking"] = "paid".into();
+    let buyer = ring.client(1).unwrap();
+    let task = submit(&buyer, &task, "cores").await.unwrap();
+    let done = ended(&buyer, task["id"].as_str().unwrap(), WAIT_TIMEOUT).await.unwrap();
+    assert_eq!(done["state"], "succeeded", "{done}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

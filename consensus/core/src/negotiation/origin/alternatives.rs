@@ -24,6 +24,7 @@ impl Origin {
             wishes: &wishes,
             weights: &self.config.weights,
             scores: &scores,
+            is_booked: false,
             dictionary: self.directory.dictionary(),
             me: self.me,
             now: now.mono,

@@ -468,6 +468,7 @@ pub(super) fn ranking_request<'a>(
         wishes: &task.wishes,
         weights: &config.weights,
         scores: &task.scores,
+        is_booked: task.booking().is_some(),
         dictionary: directory.dictionary(),
         me,
         now: now.mono,

@@ -86,6 +86,7 @@ impl Origin {
             wishes: &request.wishes,
             weights: &self.config.weights,
             scores: &request.scores,
+            is_booked: booking.is_some(),
             dictionary: self.directory.dictionary(),
             me: self.me,
             now: now.mono,

@@ -308,6 +308,7 @@ impl Negotiator {
             wishes,
             weights: &config.weights,
             scores: &Scores::NotAsked,
+            is_booked: false,
             dictionary: directory.dictionary(),
             me: self.me(),
             now: now.mono,

@@ -360,7 +360,7 @@ pub(crate) fn fit(
             format!("{place}/{}/{} is kept for tasks with chips", pool.name, class.name)
         }));
     }
-    if let Some(unit) = region.missing_price(pool, &each) {
+    if let Some(unit) = region.missing_price(pool, &each).filter(|_| !request.is_booked) {
         return Err(refuse(request, Clause::Chips, ReasonCode::PolicyRefused, || {
             format!("{place}/{} has no {unit} price, which another region's task of this kind needs", pool.name)
         }));
@@ -398,9 +398,10 @@ pub(crate) fn fit(
     if let Some(why) = region.excluded_pools.get(pool.name.as_str()) {
         return Err(refuse(request, Clause::Credit, ReasonCode::PoolCordoned, || why.clone()));
     }
-    if pool.cordoned {
+    let is_unpriced = || region.terms(pool).is_some_and(|terms| terms.is_unpriced);
+    if pool.cordoned && !(request.is_booked && is_unpriced()) {
         return Err(refuse(request, Clause::Capacity, ReasonCode::PoolCordoned, || {
-            if region.terms(pool).is_some_and(|terms| terms.is_unpriced) {
+            if is_unpriced() {
                 return format!(
                     "{place}/{} has no valid tariff or price, and accepts no guests until it has one",
                     pool.name

@@ -18,6 +18,8 @@ pub struct RankingRequest<'a> {
     pub weights: &'a Weights,
     /// External scores of the regions.
     pub scores: &'a Scores,
+    /// Whether it runs on a booking, and so needs no price of its own.
+    pub is_booked: bool,
     /// The dictionary in which filters resolve codes.
     pub dictionary: &'a Dictionary,
     /// The origin, which needs no input transfer.

@@ -165,6 +165,7 @@ impl Origin {
             wishes,
             weights: &self.config.weights,
             scores: &Scores::NotAsked,
+            is_booked: false,
             dictionary: self.directory.dictionary(),
             me: self.me,
             now: latest.unwrap_or(Monotonic(0)),

@@ -45,8 +45,9 @@ impl Negotiator {
     ) -> Result<Vec<SuitableClass>, Reason> {
         let origin = &self.origin;
         let booked = task.job.booking.as_deref().and_then(|name| origin.booking_pin(project, name));
+        let is_booked = booked.is_some();
         let pin = booked.or_else(|| pin_of(task)).unwrap_or_default();
-        let request = RankingRequest { scores: &pin, verbose: true, ..origin.sizing_request(need, wishes) };
+        let request = RankingRequest { scores: &pin, is_booked, verbose: true, ..origin.sizing_request(need, wishes) };
         let features = task.features();
 
         let ranking = rank_with(&request, features, origin.directory.iter());
