@@ -106,9 +106,14 @@ pub fn check(world: &World, capped: &Capped, unstoppable: Duration, findings: &m
 
         // The budget does not write the receipts.
         let receipts = home.list(None, "receipts", &[("project", capped.project.as_str())])?;
-        let spent_micro = capped.booked_micro + sum(&receipts, "amount_micro");
-        ensure!((is_stopped && are_final(&receipts)) || spent_micro > bound_micro, "its task is not stopped");
-        Ok(spent_micro)
+        if is_stopped && are_final(&receipts) {
+            return Ok(capped.booked_micro + sum(&receipts, "amount_micro"));
+        }
+
+        // Until a run's first receipt arrives, its amount is only the buyer's estimate, which counts all of an outage.
+        let agreed_micro = capped.booked_micro + sum(&receipts, "agreed_micro");
+        ensure!(agreed_micro > bound_micro, "its task is not stopped");
+        Ok(agreed_micro)
     });
     let held = spent.and_then(|spent_micro| {
         let limit_micro = capped.limit_micro;

@@ -50,6 +50,11 @@ pub fn rotate_keys(world: &World, at: usize) -> anyhow::Result<()> {
 }
 
 pub fn fill_disk(world: &mut World, at: usize, outage: Duration) -> anyhow::Result<()> {
+    // The node makes room by deleting the results that were downloaded, as those of objects are at each check.
+    for object in world.objects.iter_mut().filter(|object| object.home == at) {
+        object.allowed.loss |= object.kind.has_results();
+    }
+
     let region = &mut world.regions[at];
     let disk = &region.node.disk;
     world.shell.eventually(|| disk.resize(disk.used_bytes()?))?;
