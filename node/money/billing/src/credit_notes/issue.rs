@@ -27,9 +27,13 @@ enum Step {
     Done,
 }
 
-/// The note of a credit note's correction. No other correction has it.
+/// How the note of a credit note's correction begins. That of no other correction does.
+fn correction_title(note: &Note) -> String {
+    format!("credit note {:08x}:", note.number)
+}
+
 fn correction_text(note: &Note) -> String {
-    format!("credit note {:08x}: {}", note.number, note.reply.as_ref().unwrap_or(&note.reason))
+    format!("{} {}", correction_title(note), note.reply.as_ref().unwrap_or(&note.reason))
 }
 
 impl CreditNotes {
@@ -75,7 +79,9 @@ impl CreditNotes {
             return Ok(if is_over { Step::EndPeriod } else { Step::Wait });
         }
         let Some(latest) = sale.receipts.latest().map(|latest| &latest.receipt) else { return Ok(Step::Wait) };
-        if latest.kind == Kind::Correction(correction_text(note)) {
+
+        // After a restore, the note may have been approved a second time, with another reply.
+        if matches!(&latest.kind, Kind::Correction(text) if text.starts_with(&correction_title(note))) {
             return Ok(Step::Done);
         }
         if !sale.receipts.is_closed() || sale.receipts.open.is_some() {
