@@ -228,7 +228,7 @@ pub struct Fields {
     /// The address in its identifiers' path: an IP address, or N and a node id. An empty value removes it.
     #[arg(long, value_name = "ADDRESS")]
     address: Option<String>,
-    /// What the runs of a `local` pool can reach. Default: host.
+    /// What the runs of a `local` pool can reach. Default: outbound, if the machine can provide that.
     #[arg(long, value_name = "NETWORK", value_parser = ["host", "outbound", "none"])]
     network: Option<String>,
     #[command(flatten)]
