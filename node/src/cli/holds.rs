@@ -2,12 +2,14 @@
 
 use crate::http::Method;
 use node_api::backups::{ProjectHoldView, RestoreHolds};
+use node_api::elastic::ElasticPool;
 use node_cli::Context;
 use node_cli::client::{Extra, encode};
 use node_cli::exit::{CliError, Exit};
 
 /// The tasks that are named for each project. JSON has all.
 const TASKS_SHOWN: usize = 20;
+const RETRY_HINT: &str = "`causeway task retry` runs one again";
 
 pub(super) async fn fetch(context: &Context) -> Result<Vec<ProjectHoldView>, CliError> {
     let response = context.client()?.get("/v1/restore/holds", Vec::new()).await?;
@@ -38,19 +40,36 @@ pub(super) async fn show(holds: &[ProjectHoldView], context: &Context) -> Result
         if hold.tasks.len() > TASKS_SHOWN {
             say(format!("  and {} more tasks", hold.tasks.len() - TASKS_SHOWN));
         }
+        if !hold.already_run.is_empty() {
+            let count = hold.already_run.len();
+            say(format!("  {count} of them have run since the backup, so the release cancels them; {RETRY_HINT}"));
+        }
         if !hold.tasks.is_empty() {
-            say("  what has ended since the backup would run and be charged again, so cancel that first".to_owned());
+            say("  no receipt shows what has ended in this region since the backup, so cancel that first".to_owned());
         }
         say(format!("  repeat the cancellations and restrictions made since, and then run: {}", hold.command));
+    }
+
+    let pools = context.client()?.list_as::<ElasticPool>("/v1/elastic-pools", Vec::new(), true).await?;
+    for pool in pools.items.iter().filter(|pool| pool.held) {
+        say(format!("elastic pool {} starts no machine until you run: {}", pool.pool, pool.release_command()));
     }
     Ok(())
 }
 
 pub(super) async fn release(projects: &[String], context: &Context) -> Result<Exit, CliError> {
     let client = context.client()?;
+    // The caller may have the right to release a project, but not to read all holds.
+    let holds = fetch(context).await.unwrap_or_default();
+
     for project in projects {
         client.call(Method::DELETE, &format!("/v1/restore/holds/{}", encode(project)), Extra::default()).await?;
         context.output.say(format!("released project {project}"));
+
+        for task in holds.iter().filter(|hold| hold.project == *project).flat_map(|hold| &hold.already_run) {
+            let task = describe_task(task, context).await?;
+            context.output.say(format!("cancelled task {task}, which has run since the backup; {RETRY_HINT}"));
+        }
     }
     Ok(Exit::Ok)
 }

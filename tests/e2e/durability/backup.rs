@@ -2,7 +2,7 @@
 
 use super::custody::{freeze, release};
 use e2e::registry::{arrives, commit, status, voters};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, items, output, shell_task, submit};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -345,6 +345,49 @@ async fn decisions_since_the_backup_return_from_the_escrow_or_are_held() {
     cli(&ring, "restore --release default");
     ring.wait_for_state(1, &arrays[1], "succeeded").await;
     run_task(&ring, 1, "released", "r0").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_runs_nothing_again_that_was_charged_since_the_backup() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let cli = |ring: &Ring, line: &str| succeed(ring, 1, &line.split(' ').collect::<Vec<_>>());
+    let sold = async |ring: &Ring| items(&ring.get(0, "/v1/receipts").await.unwrap()).len();
+
+    // The backup has the first element as a task, and the second only in the array.
+    let script = "[ $CAUSEWAY_ARRAY_INDEX = 1 ] || until [ -e go ]; do sleep 0.1; done; touch out";
+    let mut array = shell_task("sweep", script, &["r0"]);
+    array["array"] = "0-1%1".into();
+    array["max_runtime"] = "600s".into();
+    let array = submit(&ring.client(1).unwrap(), &array, "sweep").await.unwrap()["id"].as_str().unwrap().to_owned();
+    let path = format!("/v1/tasks/{array}");
+    ring.wait_for(1, &path, |array| array["array"]["states"]["running"] == 1).await;
+    let file = back_up(&ring, 1, &[]);
+
+    // This policy leaves the escrow without a holder.
+    cli(&ring, "project create clinic");
+    cli(&ring, "project policy clinic --providers r1 --custodians none");
+    release(&ring, 0);
+    ring.wait_for_state(1, &array, "succeeded").await;
+    let is_settled = |page: &Value| items(page).iter().filter(|it| it["state"] == "confirmed").count() == 2;
+    ring.wait_for(0, "/v1/receipts", is_settled).await;
+
+    lose(&mut ring, 1);
+    restore(&ring, 1, &file);
+    start(&mut ring, 1).await;
+    ring.wait_for(1, "/v1/restore", |report| report["finished"] == true).await;
+    let advises_release = |array: &Value| array["reason"]["next_step"].to_string().contains("--release default");
+    ring.wait_for(1, "/v1/restore/holds", |holds| holds["projects"][0]["already_run"][0].is_string()).await;
+    ring.wait_for(1, &path, advises_release).await;
+
+    cli(&ring, "restore --release default");
+    let ended = ring.wait_for(1, &path, |array| !array["ended_at"].is_null()).await;
+    assert_eq!(ended["array"]["states"], json!({ "cancelled": 1, "failed": 1 }), "{ended}");
+    assert_eq!(sold(&ring).await, 2);
+
+    cli(&ring, &format!("task retry {array}"));
+    ring.wait_for(1, &path, |array| array["array"]["states"]["running"] == 1).await;
+    release(&ring, 0);
+    ring.wait_for_state(1, &array, "succeeded").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -47,6 +47,8 @@ pub struct ProjectHoldView {
     pub is_confined: bool,
     /// The ids of its tasks and arrays that start no new run.
     pub tasks: Vec<String>,
+    /// Those of them that were charged for a run since the backup, and wait for another. The release cancels them.
+    pub already_run: Vec<String>,
     /// The names of its services that start no new replica.
     pub services: Vec<String>,
     /// The command that releases all of it.

@@ -134,6 +134,16 @@ pub struct ElasticPool {
     pub retry_at: Option<String>,
     /// Whether it was turned off, and only waits to release its machines.
     pub ending: bool,
+    /// Whether it starts no machine since a restore, which may have lost a later change. Any change releases it.
+    #[serde(default)]
+    pub held: bool,
     /// Its machines.
     pub machines: Vec<ElasticMachine>,
+}
+
+impl ElasticPool {
+    /// The command that ends its hold, and changes nothing else.
+    pub fn release_command(&self) -> String {
+        format!("causeway pool elastic {} --max {}", self.pool, self.max)
+    }
 }

@@ -113,6 +113,7 @@ fn row(pool: &ElasticPool) -> Value {
     notes.extend(pool.ending.then(|| "turned off; each machine is released once it is unused".to_owned()));
     notes
         .extend(pool.last_error.as_ref().map(|error| format!("failed attempts: {}, the last: {error}", pool.failures)));
+    notes.extend(pool.held.then(|| format!("held since a restore, until `{}`", pool.release_command())));
     notes.extend(pool.retry_at.as_ref().map(|at| format!("paused until {at}")));
     let mut row = json!(pool);
     row["source"] = json!(format!("{}/{}", pool.source_pool, pool.source_class));

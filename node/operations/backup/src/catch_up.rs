@@ -42,6 +42,14 @@ const LISTED_MAX: usize = 1_000;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
+/// What a restore without the escrow needs from features that have not started yet. All methods block.
+pub trait HeldFeatures: Send + 'static {
+    /// The names of the projects in `records`.
+    fn projects(&self, records: &Records) -> Result<Vec<String>, Failure>;
+
+    fn hold_elastic_pools(&self, records: &Records) -> Result<(), StoreError>;
+}
+
 /// Catches up after a restore, and keeps the report. It does nothing on a node that is not behind.
 #[derive(Clone)]
 pub struct CatchUp {
@@ -54,13 +62,13 @@ pub struct CatchUp {
 
 impl CatchUp {
     /// Fetches and merges the tasks of the members that respond. It first merges the escrow, so call it before
-    /// placement starts and before any feature has read its rows. `projects` lists the projects in the records.
+    /// placement starts and before any feature has read its rows.
     pub async fn start(
         data_dir: PathBuf,
         records: Records,
         mesh: MeshHandle,
         key: SigningKey,
-        projects: impl FnOnce() -> Result<Vec<String>, Failure> + Send + 'static,
+        features: impl HeldFeatures,
     ) -> Result<Self, Failure> {
         let report = REPORT.get(&records, &())?.map(watch::Sender::new);
         let this = Self { tasks: TaskRecords::new(records), mesh, key: Arc::new(key), report };
@@ -78,7 +86,7 @@ impl CatchUp {
         // A later start without news must not bring back the holds that were released.
         if is_first_start || (awaited_escrow && !this.awaits_escrow()) {
             let held = this.clone();
-            tokio::task::spawn_blocking(move || held.place_holds(confirmed.as_ref(), projects)).await??;
+            tokio::task::spawn_blocking(move || held.place_holds(confirmed.as_ref(), &features)).await??;
         }
 
         let shared = &this;
@@ -106,19 +114,16 @@ impl CatchUp {
         Ok(this)
     }
 
-    /// Holds the tasks that are not `confirmed`. Without a current escrow, it holds all projects too. Blocking.
-    fn place_holds(
-        &self,
-        confirmed: Option<&Confirmed>,
-        projects: impl FnOnce() -> Result<Vec<String>, Failure>,
-    ) -> Result<(), Failure> {
+    /// Holds the tasks that are not `confirmed`. Without a current escrow, it holds all projects and elastic pools too. Blocking.
+    fn place_holds(&self, confirmed: Option<&Confirmed>, features: &impl HeldFeatures) -> Result<(), Failure> {
         let records = self.tasks.records();
         let Some(last) = restore::last(records)? else { return Ok(()) };
         let hold = ProjectHold { home: self.mesh.me(), since_ms: last.restored_at_ms };
 
         if confirmed.is_none() {
             tracing::warn!("no current escrow has returned; holding all projects, see `causeway restore --status`");
-            holds::hold_projects(records, &projects()?, hold)?;
+            holds::hold_projects(records, &features.projects(records)?, hold)?;
+            features.hold_elastic_pools(records)?;
         }
         let is_current = |task| confirmed.is_some_and(|confirmed| confirmed.has(task));
         Ok(holds::hold_tasks(&self.tasks, hold.home, hold.since_ms, &is_current)?)

@@ -42,7 +42,7 @@ mod unpack;
 mod volumes;
 
 pub use archive::{Contents, Manifest};
-pub use catch_up::CatchUp;
+pub use catch_up::{CatchUp, HeldFeatures};
 pub use checkpoints::{CheckpointView, Checkpoints};
 pub use create::{Sources, Summary, create};
 pub use encryption::{

@@ -3,14 +3,16 @@
 use crate::app::App;
 use anyhow::Context as _;
 use consensus_registry::Standing;
+use consensus_store::{Records, StoreError};
 use node_access::Access;
-use node_backup::{CatchUp, Depositor, Holder, Schedule};
+use node_backup::{CatchUp, Depositor, HeldFeatures, Holder, Schedule};
 use node_billing::{Accounts, Bookings};
 use node_membership::roster::Members;
 use node_registry::dictionary::DictionaryService;
 use node_storage::gate::{self, Action};
 use node_tasks::records::TaskRecords;
 use node_telemetry::background;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,18 +48,30 @@ pub(super) async fn backups(app: &mut App) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Reaches the rows of features before those start.
+struct StoredFeatures {
+    region: String,
+}
+
+impl HeldFeatures for StoredFeatures {
+    fn projects(&self, records: &Records) -> Result<Vec<String>, Box<dyn Error + Send + Sync>> {
+        Ok(Access::open(&self.region, Some(records.clone()))?.project_names())
+    }
+
+    fn hold_elastic_pools(&self, records: &Records) -> Result<(), StoreError> {
+        node_supply::elastic::hold_all(records)
+    }
+}
+
 /// Must precede placement, which starts from the merged records.
 pub(super) async fn tasks(app: &mut App) -> anyhow::Result<()> {
     let dictionary: DictionaryService = app.get()?;
     TaskRecords::new(app.records.clone()).serve_copies(&app.mesh, move || dictionary.current());
     let key = app.identity.signing_key().clone();
 
-    let region = app.config.region.name.clone();
-    let records = app.records.clone();
-    let projects = move || Ok(Access::open(region.as_str(), Some(records))?.project_names());
-
+    let features = StoredFeatures { region: app.config.region.name.to_string() };
     let data_dir = app.config.data.dir.clone();
-    let catch_up = CatchUp::start(data_dir, app.records.clone(), app.mesh.clone(), key, projects).await;
+    let catch_up = CatchUp::start(data_dir, app.records.clone(), app.mesh.clone(), key, features).await;
     app.provide(catch_up.map_err(anyhow::Error::from_boxed).context("catching up after the restore")?);
     Ok(())
 }

@@ -7,15 +7,21 @@
 //!
 //! Runs in progress go on. `node-backup` places the holds before any feature starts, and an administrator releases those
 //! of a project together.
+//!
+//! The providers return their receipts, which show what has run since the backup. Such a task is cancelled at the release,
+//! and such an element fails, because it would otherwise be charged twice. Its user can retry it.
 
 use crate::records::{TaskRecords, TaskRecordsError};
 use crate::service::{TaskError, TaskService};
-use consensus_core::negotiation::Negotiator;
+use consensus_core::negotiation::{Negotiator, TaskState};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
 use node_api::access::Owner;
 use node_api::backups::ProjectHoldView;
-use node_storage::{Table, tables};
+use node_api::problem::ApiError;
+use node_api::tasks::ReasonView;
+use node_storage::{Table, restore, tables};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -48,6 +54,12 @@ pub fn explanation(project: &str) -> String {
          {project}; an administrator confirms the project with `{}`",
         release_command(project)
     )
+}
+
+/// Why a task has failed that was run after the backup, and that no record has.
+pub(crate) fn lost_in_restore() -> Reason {
+    let detail = "it ran after the backup from which this region was restored, and its result is lost";
+    Reason::new(ReasonCode::RunLost, detail)
 }
 
 /// The hold of `project`, if it has one.
@@ -139,20 +151,52 @@ pub fn lift(records: &Records, since_ms: u64) -> Result<(), StoreError> {
     records.commit_blocking(batch)
 }
 
+fn unreadable(error: impl Into<TaskRecordsError>) -> ApiError {
+    TaskError::Records(error.into()).into()
+}
+
 impl TaskService {
+    /// Names the release as the next step of a task or an array that waits for it.
+    pub(crate) fn with_hold_advice(&self, id: TaskId, mut reason: ReasonView) -> ReasonView {
+        if reason.code == ReasonCode::Queued.code()
+            && let Ok(Some(hold)) = TASK_HOLDS.get(self.store_of_records(), &id)
+        {
+            reason.sentence = "The task is held since its region was restored from a backup.".to_owned();
+            reason.next_step =
+                format!("Ask an administrator to run `{}`, or cancel it.", release_command(&hold.project));
+        }
+        reason
+    }
+
+    /// Whether the receipts show that a run of `id` has ended between the last backup and its restore. Blocking.
+    pub(crate) fn has_run_since_backup(&self, id: TaskId) -> Result<bool, ApiError> {
+        let Some(last) = restore::last(self.store_of_records()).map_err(unreadable)? else { return Ok(false) };
+
+        let end = self.parts.negotiation.billed_end(id)?;
+        Ok(end.is_some_and(|end| (last.backup_at_ms..=last.restored_at_ms).contains(&end.0)))
+    }
+
+    /// Whether a held task waits for a run that it may no longer need. Blocking.
+    fn would_run_again(&self, id: TaskId) -> Result<bool, ApiError> {
+        let state = self.read_model().state(id).map_err(unreadable)?;
+        Ok(matches!(state, Some(TaskState::Pending | TaskState::Placing)) && self.has_run_since_backup(id)?)
+    }
+
     /// The holds of each project, without its services. Blocking.
-    pub(crate) fn holds(&self) -> Result<Vec<ProjectHoldView>, TaskRecordsError> {
+    pub(crate) fn holds(&self) -> Result<Vec<ProjectHoldView>, ApiError> {
         let records = self.store_of_records();
         let mut views: BTreeMap<String, ProjectHoldView> = BTreeMap::new();
         for project in PROJECT_HOLDS.rows(records).keys() {
-            views.entry(project?).or_default().is_confined = true;
+            views.entry(project.map_err(unreadable)?).or_default().is_confined = true;
         }
 
         for row in TASK_HOLDS.rows(records) {
-            let (id, hold) = row?;
-            let state = self.deferred().state(id).or(self.read_model().state(id)?);
+            let (id, hold) = row.map_err(unreadable)?;
+            let state = self.deferred().state(id).or(self.read_model().state(id).map_err(unreadable)?);
             if state.is_some_and(|state| !state.is_ended()) {
-                views.entry(hold.project).or_default().tasks.push(id.to_string());
+                let view = views.entry(hold.project).or_default();
+                view.tasks.push(id.to_string());
+                view.already_run.extend(self.would_run_again(id)?.then(|| id.to_string()));
             }
         }
 
@@ -161,16 +205,17 @@ impl TaskService {
         Ok(views.into_iter().map(named).collect())
     }
 
-    /// Ends the holds of `project` and of its tasks. Returns whether there were any. Durable on return.
-    pub(crate) async fn release_project(&self, project: &str) -> Result<bool, TaskError> {
+    /// Ends the holds of `project` and of its tasks, at the request of `principal`. Returns whether there were any.
+    /// Durable on return.
+    pub(crate) async fn release_project(&self, project: &str, principal: &str) -> Result<bool, ApiError> {
         let records = self.store_of_records();
-        let was_confined = PROJECT_HOLDS.contains(records, project).map_err(TaskRecordsError::from)?;
+        let was_confined = PROJECT_HOLDS.contains(records, project).map_err(unreadable)?;
 
         let mut batch = RecordBatch::default();
         let mut tasks = Vec::new();
         PROJECT_HOLDS.delete(&mut batch, project);
         for row in TASK_HOLDS.rows(records) {
-            let (id, hold) = row.map_err(TaskRecordsError::from)?;
+            let (id, hold) = row.map_err(unreadable)?;
             if hold.project == project {
                 TASK_HOLDS.delete(&mut batch, &id);
                 tasks.push(id);
@@ -180,11 +225,17 @@ impl TaskService {
             return Ok(false);
         }
 
+        for id in &tasks {
+            if self.would_run_again(*id)? {
+                self.parts.negotiation.cancel(*id, principal.to_owned()).await.map_err(TaskError::from)?;
+            }
+        }
+
         // Unpause first. If the request is dropped in between, the rows remain, and it can be repeated.
         let unpause =
             move |machine: &mut Negotiator, now| tasks.into_iter().for_each(|id| machine.unpause_task(now, id));
-        self.spending().update(unpause).await?;
-        records.commit(batch).await.map_err(TaskRecordsError::from)?;
+        self.spending().update(unpause).await.map_err(TaskError::from)?;
+        records.commit(batch).await.map_err(unreadable)?;
 
         self.read_model().repairs().request_all();
         Ok(true)

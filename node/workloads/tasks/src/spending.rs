@@ -5,10 +5,12 @@
 
 use crate::negotiation::NegotiationHandle;
 use async_trait::async_trait;
+use consensus_base::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::resource::Quantity;
 use node_api::access::Owner;
+use node_api::problem::ApiError;
 use node_api::spending::{Commitment, CostEstimate, EstimateView, SpendKind};
 use node_api::time::now;
 use std::sync::Arc;
@@ -134,6 +136,9 @@ pub trait SpendingGate: Send + Sync {
 
     /// Reserves what a machine costs more if it gets the size `need`, or else if it starts.
     async fn reserve_growth(&self, machine: TaskId, need: Option<Quantity>) -> Result<Reservation, Reason>;
+
+    /// When the latest run that this region has bought for `task` ended, according to its closing receipt. Blocking.
+    fn billed_end(&self, task: TaskId) -> Result<Option<Timestamp>, ApiError>;
 }
 
 impl NegotiationHandle {
@@ -149,6 +154,11 @@ impl NegotiationHandle {
     /// Whether a request of `project` that commits nothing has to be priced at all.
     pub fn requires_approvals(&self, project: &str) -> bool {
         self.spending_gate().is_some_and(|gate| gate.requires_approvals(project))
+    }
+
+    /// See [`SpendingGate::billed_end`].
+    pub(crate) fn billed_end(&self, task: TaskId) -> Result<Option<Timestamp>, ApiError> {
+        self.spending_gate().map_or(Ok(None), |gate| gate.billed_end(task))
     }
 
     /// What `spend` costs, and whether [`Self::reserve`] would refuse it. Changes nothing.

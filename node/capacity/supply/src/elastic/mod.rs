@@ -22,7 +22,7 @@ use crate::plugins::Plugins;
 use crate::workers::{Hardware, Vacancies, Workers};
 use adapter_contract::sync::lock;
 use consensus_base::shared::Shared;
-use consensus_store::{Records, StoreError};
+use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::ContentDigest;
 use node_api::alerts::NewAlert;
 use node_api::elastic::{ChangeElastic, ElasticPool};
@@ -64,6 +64,16 @@ pub(crate) fn restore(records: &Records, workers: &Workers) -> Result<(), StoreE
         workers.set_vacancies(&name, Some(vacancies(&pool)));
     }
     Ok(())
+}
+
+/// Keeps all pools from starting machines, after a restore without the escrow. Call it before [`Elastic::open`]. Blocking.
+pub fn hold_all(records: &Records) -> Result<(), StoreError> {
+    let mut batch = RecordBatch::default();
+    for row in POOLS.rows(records) {
+        let (name, pool) = row?;
+        POOLS.put(&mut batch, &name, &Pool { is_held: true, ..pool });
+    }
+    records.commit_blocking(batch)
 }
 
 fn vacancies(pool: &Pool) -> Vacancies {

@@ -50,6 +50,7 @@ pub(super) fn changed(
     }
     // The operator may have fixed the cause, so the next attempt need not wait.
     (pool.is_ending, pool.failure) = (false, None);
+    pool.is_held = false;
     Ok(pool)
 }
 

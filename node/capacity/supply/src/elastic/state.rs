@@ -25,6 +25,9 @@ pub(super) struct Pool {
     pub revision: u32,
     /// It was turned off. The row is deleted with its last machine.
     pub is_ending: bool,
+    /// A restore may have lost a later change, so it starts no machine until its settings are stated again.
+    #[serde(default)]
+    pub is_held: bool,
     /// By the name of their worker. A machine is stored before it is requested, and until its deletion is confirmed.
     pub machines: BTreeMap<String, Machine>,
     pub lead_ms: Option<u64>,
@@ -97,7 +100,7 @@ impl Pool {
 
     /// How many machines may be requested now.
     pub fn headroom(&self, now_ms: u64) -> u32 {
-        let is_paused = self.is_ending || self.retry_at_ms(now_ms).is_some();
+        let is_paused = self.is_ending || self.is_held || self.retry_at_ms(now_ms).is_some();
         if is_paused { 0 } else { self.max.saturating_sub(self.machines.len() as u32) }
     }
 

@@ -69,6 +69,7 @@ pub(super) fn of(name: &str, pool: &Pool, seen: &Observation) -> ElasticPool {
     (view.image, view.setup, view.address) = (template.image, template.setup, template.address);
     view.chip_model = template.chip.map(|chip| chip.model);
     (view.lead_time_ms, view.waiting_tasks) = (pool.lead_ms, seen.waiting_tasks);
+    view.held = pool.is_held && !pool.is_ending;
     view.failures = pool.failure.as_ref().map_or(0, |failure| failure.count);
     view.last_error = pool.failure.as_ref().map(|failure| failure.cause.clone());
     view.retry_at = pool.retry_at_ms(now_ms()).map(|at| rfc3339(Timestamp(at)));

@@ -2,7 +2,7 @@
 
 use super::Findings;
 use crate::output::bytes;
-use node_api::backups::{BackupStatus, BackupView};
+use node_api::backups::{BackupStatus, BackupView, RestoreHolds};
 use node_api::volumes::{VolumeState, VolumeView};
 
 const CHECK: &str = "loss of the data folder";
@@ -88,6 +88,13 @@ pub(super) fn check_volumes(findings: &mut Findings, volumes: &[VolumeView], bac
     if count > 0 {
         let facts = format!("survived only as far as it has a snapshot on another disk; volumes in no backup: {count}");
         findings.add("loss of a volume's disk", None, facts, "see docs/data/volumes.md");
+    }
+}
+
+pub(super) fn check_holds(findings: &mut Findings, holds: &RestoreHolds) {
+    if !holds.projects.is_empty() {
+        let facts = format!("projects whose work waits for confirmation since the restore: {}", holds.projects.len());
+        findings.add("restore", None, facts, "causeway restore --status");
     }
 }
 

@@ -1,10 +1,10 @@
 //! Says which single losses the region would survive today: its node's machine, its data, another region, or a proxy.
 
 use super::Findings;
-use super::data_loss::{check_data, check_volumes};
+use super::data_loss::{check_data, check_holds, check_volumes};
 use super::topology::{Topology, is_voter};
 use crate::Client;
-use node_api::backups::BackupStatus;
+use node_api::backups::{BackupStatus, RestoreHolds};
 use node_api::members::{MemberView, PolicyView};
 use node_api::paths::NodePathsView;
 use node_api::standby::StandbyStatus;
@@ -73,6 +73,9 @@ pub(super) async fn check(findings: &mut Findings, client: &Client, members: &[M
     }
     if let Ok(volumes) = client.list_as::<VolumeView>("/v1/hosted-volumes", Vec::new(), true).await {
         check_volumes(findings, &volumes.items, known);
+    }
+    if let Ok(holds) = client.get_as::<RestoreHolds>("/v1/restore/holds", Vec::new()).await {
+        check_holds(findings, &holds);
     }
     check_partners(findings, &federation);
     check_own_relay(findings, &federation.topology);

@@ -8,12 +8,15 @@ use super::{Budgets, StoredBudgets};
 use crate::inbox::now;
 use crate::service::internal;
 use async_trait::async_trait;
+use consensus_base::time::Timestamp;
 use consensus_billing::allocation;
 use consensus_billing::budget::Budget;
 use consensus_billing::commitment::{Commitment, total};
 use consensus_billing::money::Currency;
 use consensus_billing::prepaid::Holder;
+use consensus_billing::run::Side;
 use consensus_billing::spending::Spending;
+use consensus_billing::store;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
@@ -238,5 +241,17 @@ impl SpendingGate for Budgets {
         let mut spend = Spend::new(Payer::Project(allocation.order.project.to_string()), SpendKind::Machine, "");
         spend.commit(allocation.growth(need, now()));
         self.reserve(&spend).await
+    }
+
+    fn billed_end(&self, task: TaskId) -> Result<Option<Timestamp>, ApiError> {
+        // A run of this region for itself has two rows, and the purchase is the later.
+        let (_, last_key) = store::keys_of(task);
+        let latest = store::runs(&self.accounts.store, last_key, 1).map_err(internal)?.pop();
+        let Some((_, run)) = latest.filter(|((run, side), _)| run.task == task && *side == Side::Buyer) else {
+            return Ok(None);
+        };
+
+        let receipt = run.receipts().latest().map(|signed| &signed.receipt);
+        Ok(receipt.filter(|receipt| receipt.is_closing()).map(|receipt| receipt.until))
     }
 }

@@ -134,6 +134,12 @@ impl Snapshots {
         VOLUME_SNAPSHOTS.rows(self.records()).flatten().filter_map(fault).collect()
     }
 
+    /// Whether a restore holds the project of a volume in another region, where a new snapshot would be charged.
+    fn is_held(&self, key: &Key) -> Result<bool, ApiError> {
+        let hold = node_tasks::holds::of_project(self.records(), &key.0).map_err(failed)?;
+        Ok(hold.is_some_and(|hold| self.owned(key).is_ok_and(|owned| owned.member != hold.home)))
+    }
+
     async fn advance(&self, key: &Key, round: &Round) -> Result<(), ApiError> {
         let _turn = self.turn(key).await;
         let restored_at_ms = restore::last(self.records()).map_err(failed)?.map_or(0, |last| last.restored_at_ms);
@@ -160,10 +166,12 @@ impl Snapshots {
         if round.is_audit && row.operation.is_none() {
             self.audit(key, &mut row, restored_at_ms).await?;
         }
-        if row.operation.is_none() && row.is_automatic() {
+
+        let may_begin = row.operation.is_none() && !self.is_held(key)?;
+        if may_begin && row.is_automatic() {
             self.begin_if_due(key, &mut row, &round.free_slots).await?;
         }
-        if row.operation.is_none() && row.due_ms().is_some_and(|due_ms| due_ms <= now_ms()) {
+        if may_begin && row.operation.is_none() && row.due_ms().is_some_and(|due_ms| due_ms <= now_ms()) {
             row.operation = Some(Operation { is_scheduled: true, ..Operation::begin(&row.user) });
             self.store(key, &row).await?;
         }

@@ -286,7 +286,10 @@ impl DeferredTask {
         let first = |state| self.schedule.elements().position(|element| element.state == state);
         let position = first(TaskState::Failed).or_else(|| first(TaskState::Cancelled)).unwrap_or(0);
         let task = read_model.task(self.element_id(position as u32)).ok().flatten();
-        let Reason { code, detail } = task.and_then(|task| task.summary.reason).unwrap_or(ReasonCode::Internal.into());
+        let Reason { code, detail } = match task {
+            Some(task) => task.summary.reason.unwrap_or(ReasonCode::Internal.into()),
+            None => crate::holds::lost_in_restore(),
+        };
         let total = self.schedule.total();
         let (count, index) =
             (total - self.schedule.count(TaskState::Succeeded), self.indices.get(position as u32).unwrap_or(0));

@@ -1,12 +1,13 @@
 //! `/v1/restore/holds`.
 
-use crate::service::{TaskError, TaskService};
+use crate::service::TaskService;
 use axum::extract::State;
 use axum::http::StatusCode;
 use node_api::backups::RestoreHolds;
 use node_api::problem::ApiError;
 use node_dependencies::{Dependencies, Kind};
 use node_http::audited;
+use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Service};
 use node_http::state::AppState;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ pub(super) async fn restore_holds(
     State(state): State<AppState>,
     Service(tasks): Service<Arc<TaskService>>,
 ) -> Result<Json<RestoreHolds>, ApiError> {
-    let mut projects = tasks.holds().map_err(TaskError::from)?;
+    let mut projects = tasks.holds()?;
 
     let confined: Vec<_> =
         projects.iter().filter(|view| view.is_confined).map(|view| Kind::Project.named(&view.project)).collect();
@@ -39,9 +40,10 @@ pub(super) async fn restore_holds(
     responses((status = 204, description = "Done")))]
 pub(super) async fn release_restore_hold(
     Service(tasks): Service<Arc<TaskService>>,
+    caller: Caller,
     Path(project): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    if !tasks.release_project(&project).await? {
+    if !tasks.release_project(&project, caller.user()).await? {
         let error = ApiError::not_found(format!("hold of project {project:?}"));
         return Err(error.hint("`causeway restore --status` lists the holds."));
     }

@@ -231,6 +231,7 @@ impl TaskService {
         let element = self.element_view(task.record.task);
         let view = task_view(task, self.parts.mesh.me(), &self.parts.members);
         let reason = view.reason.map(|reason| self.with_quote_advice(task.record.task, reason));
+        let reason = reason.map(|reason| self.with_hold_advice(task.record.task, reason));
         TaskView {
             reason: self.outage_reason(task).or(reason).or_else(|| self.stall_reason(task)),
             carbon: self.carbon(task),

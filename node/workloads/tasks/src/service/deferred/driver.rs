@@ -2,6 +2,7 @@
 //! actions. It follows the events of all tasks while any schedule is open, and polls for what it may have missed.
 
 use crate::deferred::DeferredTask;
+use crate::holds::lost_in_restore;
 use crate::negotiation::{BatchSize, TaskEntry};
 use crate::service::admit::{Candidate, Purpose};
 use crate::service::submit::Placement;
@@ -207,14 +208,24 @@ impl TaskService {
         let Some((element, principal, document, index, batch)) = found else { return };
 
         let place = index.map(|index| (id, index));
-        let result = match self.check_release(id, position, &principal) {
-            Ok(()) => self.submit_element(element, principal, &document, place, batch).await.map_err(failure_of),
+        let has_run = self.check_release(id, position, &principal).and_then(|()| {
+            self.has_run_since_backup(element).map_err(|error| Reason::new(ReasonCode::Busy, error.detail))
+        });
+
+        // The state that counts if the element has no task.
+        let result = match has_run {
+            Ok(true) if place.is_some() => Ok(TaskState::Failed),
+            Ok(true) => Err(Failure::Permanent(lost_in_restore())),
+            Ok(false) => {
+                let submitted = self.submit_element(element, principal, &document, place, batch).await;
+                submitted.map(|()| TaskState::Pending).map_err(failure_of)
+            }
             Err(reason) => Err(Failure::Temporary(reason)),
         };
         self.deferred().update(self.read_model(), id, |task| {
             // Read under the lock, so that no event falls between the state and the end of the creation.
-            let state = || self.read_model().state(element).ok().flatten().unwrap_or(TaskState::Pending);
-            task.schedule.created(position, result.map(|()| state()));
+            let state = |otherwise| self.read_model().state(element).ok().flatten().unwrap_or(otherwise);
+            task.schedule.created(position, result.map(state));
         });
     }
 

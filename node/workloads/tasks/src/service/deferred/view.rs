@@ -77,9 +77,15 @@ impl TaskService {
             if let Some(reason) = reason.as_mut().filter(|_| task.schedule.is_unpaid()) {
                 reason.next_step = "A retry adds no money: submit the remaining indices with a new budget.".to_owned();
             }
+            if let Some(reason) = reason.as_mut().filter(|it| state.is_ended() && it.code == ReasonCode::RunLost.code())
+            {
+                let again = if task.array.is_some() { "causeway task retry" } else { "causeway run --from" };
+                reason.next_step = format!("`{again} {}` runs it again, at a new charge.", short_id(id));
+            }
             if let (Some(reason), Some(build)) = (reason.as_mut(), task.build) {
                 self.explain_build(reason, build, task.schedule.snapshot().after.contains(&build));
             }
+            let reason = reason.map(|reason| self.with_hold_advice(id, reason));
             TaskView {
                 id: id.to_string(),
                 short_id: short_id(id),
