@@ -50,6 +50,14 @@ export async function openAs(page, role, path) {
   await page.goto(path);
 }
 
+/** Follows an address as a link would, without loading the application again. */
+export async function visit(page, address) {
+  await page.evaluate((to) => {
+    history.pushState(null, '', to);
+    dispatchEvent(new PopStateEvent('popstate'));
+  }, address);
+}
+
 export async function loaded(page) {
   await expect(page.locator('h1, .notice').first()).toBeVisible();
   await expect(page.locator('.loading')).toHaveCount(0);

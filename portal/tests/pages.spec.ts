@@ -1,5 +1,5 @@
 // Visits every page and tab that the menu leads to. With SCREENSHOTS=DIR it also saves a picture of each.
-import { expect, expectAccessible, openAs, test } from './fixtures';
+import { expect, expectAccessible, openAs, test, visit } from './fixtures';
 
 const DESKTOP = { width: 1440, height: 900 };
 const PHONE = { width: 390, height: 844 };
@@ -7,14 +7,6 @@ const PHONE = { width: 390, height: 844 };
 const ENGLISH_DESKTOP = { name: 'en-light', lang: 'en', colorScheme: 'light', viewport: DESKTOP };
 const CHINESE_DESKTOP = { name: 'zh-dark', lang: 'zh-CN', colorScheme: 'dark', viewport: DESKTOP };
 const CHINESE_PHONE = { name: 'zh-dark-phone', lang: 'zh-CN', colorScheme: 'dark', viewport: PHONE };
-
-/** Follows an address as a link would, without loading the application again. */
-async function visit(page, address) {
-  await page.evaluate((to) => {
-    history.pushState(null, '', to);
-    dispatchEvent(new PopStateEvent('popstate'));
-  }, address);
-}
 
 /** An address without the names and ids in it, so that one page of each kind is visited. */
 function kind(address) {

@@ -1,17 +1,18 @@
 /** The page of an invitation link: creates an account with it, or adds the signed-in user to its project. */
 
 import { useMutation, useQuery } from '@tanstack/react-query';
-import { Alert, Button, Form, Spin } from 'antd';
+import { Button, Form, Spin } from 'antd';
 import { useEffect, useState, type ReactNode } from 'react';
 import { Link, useNavigate } from 'react-router';
 import { body, http, identity } from '@/api/client';
-import { ApiError } from '@/api/error';
+import { ApiError, Refusal } from '@/api/error';
 import { refreshIdentity, signOut } from '@/api/session';
 import { NameField, PasswordFields } from '@/features/admin/access/fields';
 import { roleName } from '@/features/admin/access/permissions';
 import { texts } from '@/i18n';
 import { withStorage } from '@/store';
 import { useTitle } from '@/ui/Page';
+import { RequestForm } from '@/ui/RequestForm';
 import { ErrorAlert } from '@/ui/states';
 import { Login } from './Login';
 import logo from './logo.svg';
@@ -57,6 +58,7 @@ interface Account {
 export default function Join(): ReactNode {
   const me = identity.use();
   const navigate = useNavigate();
+  const [form] = Form.useForm<Account>();
   const [signsIn, setSignsIn] = useState(false);
   const join = useMutation({
     mutationFn: async (account?: Account) => {
@@ -82,7 +84,9 @@ export default function Join(): ReactNode {
 
   if (signsIn && !me) return <Login linkRefused={false} />;
   const status = [error, join.error].find((cause) => cause instanceof ApiError)?.status;
-  const refusal = status === 404 ? t.gone : status === 409 && !me && t.taken;
+  const reason = status === 404 ? t.gone : status === 409 && !me && t.taken;
+  const refusal = reason ? new Refusal(reason) : (error ?? join.error);
+  const registers = data?.creates_account && !me;
   return (
     <main className="centered login">
       <div className="login-preferences">
@@ -94,7 +98,7 @@ export default function Join(): ReactNode {
           <h1>{title}</h1>
           {data && <p className="muted">{t.about(data.invited_by, roleName(data.role))}</p>}
         </header>
-        {refusal ? <Alert type="error" showIcon title={refusal} /> : <ErrorAlert error={error ?? join.error} />}
+        {!registers && <ErrorAlert error={refusal} />}
         {error ? <Link to="/">{t.home}</Link> : !data && <Spin />}
         {data && me && (
           <>
@@ -106,14 +110,14 @@ export default function Join(): ReactNode {
             <Button onClick={() => void signOut()}>{t.other}</Button>
           </>
         )}
-        {data?.creates_account && !me && (
-          <Form<Account> layout="vertical" size="large" requiredMark={false} onFinish={join.mutate}>
+        {registers && (
+          <RequestForm form={form} error={refusal} size="large" requiredMark={false} onFinish={join.mutate}>
             <NameField label={t.user} />
             <PasswordFields />
             <Button block type="primary" htmlType="submit" loading={join.isPending}>
               {t.create}
             </Button>
-          </Form>
+          </RequestForm>
         )}
         {data && !me && (
           <Button type={data.creates_account ? 'link' : 'primary'} onClick={() => setSignsIn(true)}>

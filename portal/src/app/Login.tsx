@@ -2,12 +2,12 @@ import { Alert, Button, Divider, Form, Input } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { Link, useLocation } from 'react-router';
 import { api, hadSession } from '@/api/client';
-import { ApiError } from '@/api/error';
+import { ApiError, Refusal } from '@/api/error';
 import { signIn } from '@/api/session';
 import { texts } from '@/i18n';
 import { required } from '@/ui/forms';
 import { useTitle } from '@/ui/Page';
-import { ErrorAlert } from '@/ui/states';
+import { RequestForm } from '@/ui/RequestForm';
 import logo from './logo.svg';
 import { manualPath } from './manual';
 import { Preferences } from './Preferences';
@@ -27,22 +27,29 @@ const t = texts({
   link: ['For a one-time login link, run', '如需一次性登录链接，请运行'],
 });
 
+interface Credentials {
+  user: string;
+  password: string;
+}
+
 export function Login({ linkRefused }: { linkRefused: boolean }): ReactNode {
   const methods = api.useQuery('get', '/v1/login-methods').data;
   const region = api.useQuery('get', '/version').data?.region;
   const { pathname, search } = useLocation();
+  const [form] = Form.useForm<Credentials>();
   const [error, setError] = useState<unknown>();
   const [pending, setPending] = useState(false);
   const hasEnded = hadSession.use();
   useTitle(t.signIn);
 
-  const submit = ({ user, password }: { user: string; password: string }): void => {
+  const submit = ({ user, password }: Credentials): void => {
     setPending(true);
     signIn(user.trim(), password)
-      .catch(setError)
+      .catch((cause: unknown) =>
+        setError(cause instanceof ApiError && cause.status === 401 ? new Refusal(t.wrong) : cause),
+      )
       .finally(() => setPending(false));
   };
-  const wrong = error instanceof ApiError && error.status === 401;
   const withPassword = methods?.password !== false;
 
   return (
@@ -58,7 +65,6 @@ export function Login({ linkRefused }: { linkRefused: boolean }): ReactNode {
         </header>
         {hasEnded && !error && <Alert type="info" showIcon title={t.ended} />}
         {linkRefused && !hasEnded && !error && <Alert type="warning" showIcon title={t.linkRefused} />}
-        {wrong ? <Alert type="error" showIcon title={t.wrong} /> : <ErrorAlert error={error} />}
         {methods?.sso_url && (
           <Button block size="large" href={`${methods.sso_url}?return_to=${encodeURIComponent(pathname + search)}`}>
             {t.sso}
@@ -66,7 +72,7 @@ export function Login({ linkRefused }: { linkRefused: boolean }): ReactNode {
         )}
         {methods?.sso_url && withPassword && <Divider plain>{t.or}</Divider>}
         {withPassword && (
-          <Form layout="vertical" size="large" requiredMark={false} onFinish={submit}>
+          <RequestForm form={form} error={error} size="large" requiredMark={false} onFinish={submit}>
             <Form.Item name="user" label={t.user} rules={required()}>
               <Input autoFocus autoComplete="username" autoCapitalize="none" spellCheck={false} />
             </Form.Item>
@@ -76,7 +82,7 @@ export function Login({ linkRefused }: { linkRefused: boolean }): ReactNode {
             <Button block type="primary" htmlType="submit" loading={pending}>
               {t.signIn}
             </Button>
-          </Form>
+          </RequestForm>
         )}
       </div>
       <p className="muted">

@@ -20,6 +20,8 @@ export interface DialogProps<Values, Result> {
   danger?: boolean;
   /** Whether it cannot be confirmed yet. */
   disabled?: boolean;
+  /** The refusal of a request that comes before the submission. */
+  error?: unknown;
   width?: number;
   initialValues?: Partial<Values>;
   onSubmit: (values: Values) => Promise<Result>;
@@ -85,7 +87,7 @@ export function Dialog<Values, Result>(
             form={form}
             id={id}
             name={id}
-            error={submit.error}
+            error={props.error ?? submit.error}
             initialValues={initialValues}
             onFinish={(values) => submit.isPending || submit.mutate(values)}
           >

@@ -6,8 +6,8 @@ import { ApiError } from '@/api/error';
 import { pick } from '@/i18n';
 import { ErrorAlert } from './states';
 
-/** A Chinese form only marks the fields, because the node's messages are English. */
-function markFields(form: FormInstance, error: unknown): void {
+/** Returns a function that removes the marks. A Chinese form only marks the fields, because the node's messages are English. */
+function markFields(form: FormInstance, error: unknown): () => void {
   const errors = (error instanceof ApiError && error.problem.field_errors) || [];
   const known = new Map(form.getFieldsError().map(({ name }) => [name.join('.'), name]));
 
@@ -17,6 +17,12 @@ function markFields(form: FormInstance, error: unknown): void {
     return name ? [{ name, errors: [pick([message, '此项的值无效。'])] }] : [];
   });
   form.setFields(marks);
+
+  return () => {
+    // A field may have an error of the form's own rules by now.
+    const remaining = marks.filter(({ name, errors }) => form.getFieldError(name)[0] === errors[0]);
+    form.setFields(remaining.map(({ name }) => ({ name, errors: [] })));
+  };
 }
 
 interface RequestFormProps<Values> extends Omit<FormProps<Values>, 'children'> {
@@ -32,8 +38,8 @@ export function RequestForm<Values>({ error, footer, children, ...props }: Reque
   const { form } = props;
   const refusal = useRef<HTMLDivElement>(null);
   useEffect(() => {
-    markFields(form, error);
     refusal.current?.scrollIntoView({ block: 'nearest' });
+    return markFields(form, error);
   }, [form, error]);
 
   return (

@@ -3,7 +3,7 @@
 import { Button, Form, Input, Select } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
-import { api, body, http, type Schema } from '@/api/client';
+import { api, body, http, queries, type Schema } from '@/api/client';
 import { useProjects } from '@/features/tasks/choices';
 import { useProposedProject } from '@/features/tasks/currentProject';
 import { texts } from '@/i18n';
@@ -152,10 +152,16 @@ function Offers({ search }: { search: Search }): ReactNode {
 
 export function BookingOffers(): ReactNode {
   const [search, setSearch] = useState<Search>();
+  const find = (values: Search): void => {
+    setSearch(values);
+    // The same search may have other offers by now.
+    void queries.invalidateQueries({ queryKey: ['get', '/v1/booking-offers'] });
+  };
+
   return (
     <Panel title={t.title}>
       <div className="stack">
-        <Form<Search> name="offers" layout="vertical" initialValues={{ days: 1 }} onFinish={setSearch}>
+        <Form<Search> name="offers" layout="vertical" initialValues={{ days: 1 }} onFinish={find}>
           <div className="fields">
             <Form.Item name="model" label={t.model}>
               <Input autoComplete="off" spellCheck={false} placeholder="A100" />

@@ -12,7 +12,6 @@ import { texts } from '@/i18n';
 import { Dialog, type DialogProps, type Success } from '@/ui/Dialog';
 import { money } from '@/ui/format';
 import { Facts } from '@/ui/Page';
-import { ErrorAlert } from '@/ui/states';
 import { costsInWords, Price } from './Estimate';
 
 const t = texts({
@@ -101,7 +100,7 @@ function isOutdated(error: unknown): boolean {
   return error instanceof ApiError && ['plan_changed', 'offer_expired'].includes(error.problem.reason ?? '');
 }
 
-interface QuotedProps<Values, Result> extends Omit<DialogProps<Values, Result>, 'onSubmit' | 'disabled'> {
+interface QuotedProps<Values, Result> extends Omit<DialogProps<Values, Result>, 'onSubmit' | 'disabled' | 'error'> {
   /** Gets the quote for values that pass the form's rules. */
   ask: (values: Values) => Promise<Quoted<Result>>;
 }
@@ -146,13 +145,13 @@ export function QuotedDialog<Values, Result>({
       {...dialog}
       confirm={data?.confirm ?? dialog.confirm}
       disabled={!isInvalid && !data?.start}
+      error={error}
       onSubmit={start}
     >
       {children}
       <Watch onChange={setEntry} />
       <div className="stack" aria-live="polite">
         {!isInvalid && !data && !error && <span className="muted">{t.asking}</span>}
-        <ErrorAlert error={error} />
         {data?.terms}
         {isStuck && <Button onClick={askAgain}>{t.again}</Button>}
       </div>

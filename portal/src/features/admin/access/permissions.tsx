@@ -154,20 +154,23 @@ export function PermissionList({ permissions }: { permissions: Permission[] }): 
 }
 
 interface PickerProps {
+  id?: string;
   offered: Permission[];
   /** `Form.Item` sets these. */
   value?: Permission[];
   onChange?: (value: Permission[]) => void;
 }
 
-export function PermissionPicker({ offered, value, onChange }: PickerProps): ReactNode {
+export function PermissionPicker({ id, offered, value, onChange }: PickerProps): ReactNode {
   return (
-    <Checkbox.Group
-      value={value}
-      onChange={onChange}
-      className="permissions"
-      options={offered.map((permission) => ({ value: permission, label: described(permission) }))}
-    />
+    <div id={id}>
+      <Checkbox.Group
+        value={value}
+        onChange={onChange}
+        className="permissions"
+        options={offered.map((permission) => ({ value: permission, label: described(permission) }))}
+      />
+    </div>
   );
 }
 

@@ -45,7 +45,8 @@ function locate({ field, message, line }: Schema['DocumentError'], draft: Draft)
 function describe(error: Schema['DocumentError'], draft: Draft): Problem {
   const problem = locate(error, draft);
   if (error.message.startsWith('has no digest')) return { ...problem, message: documentTexts.notUploaded };
-  if (error.field === 'workdir') return { ...problem, message: documentTexts.noFolder };
+  if (error.message.startsWith('names a folder on your machine'))
+    return { ...problem, message: documentTexts.noFolder };
   if (language.get() !== 'zh') return problem;
 
   return { ...problem, message: chineseFieldProblem(problem.field, error.nearest), original: problem.message };
