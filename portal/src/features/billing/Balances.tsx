@@ -14,7 +14,7 @@ import { Panel, Stat } from '@/ui/Page';
 import { actionsColumn } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
 import { Status } from '@/ui/Status';
-import { Totals } from './amounts';
+import { addUp, Totals } from './amounts';
 import { exact, isPayable, round, rounded } from './currency';
 import { RecordPayment } from './RecordPayment';
 
@@ -60,12 +60,13 @@ function useBalances(): UseQueryResult<Balance[]> {
 export function BalanceStats(): ReactNode {
   const { data } = useBalances();
   const debts = data?.filter((row) => isPayable(due(row), row.currency));
-  const owed = (sign: number): ReactNode =>
-    debts ? (
-      <Totals amounts={debts.map((row) => [row.currency, Math.max(0, sign * round(due(row), row.currency))])} />
-    ) : (
-      MISSING
-    );
+  const owed = (sign: number): ReactNode => {
+    const amounts = debts?.map((row) => ({
+      currency: row.currency,
+      amount_micro: Math.max(0, sign * round(due(row), row.currency)),
+    }));
+    return amounts ? <Totals totals={addUp(amounts)} /> : MISSING;
+  };
   return (
     <>
       <Stat label={t.receivable} value={owed(1)} note={t.invoiced} />

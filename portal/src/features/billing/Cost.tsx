@@ -218,7 +218,7 @@ export default function Cost(): ReactNode {
   const total = (label: string, totals?: Spending['totals'], name?: string): ReactNode => (
     <Stat
       label={label}
-      value={totals ? <Totals amounts={totals.map((cost) => [cost.currency, cost.amount_micro])} /> : MISSING}
+      value={totals ? <Totals totals={totals} /> : MISSING}
       note={query.data && [monthName(query.data.month), project, name].filter(Boolean).join(' · ')}
     />
   );

@@ -18,11 +18,11 @@ import { compact, MISSING, money, percent } from '@/ui/format';
 import { Meter, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
-import { Totals } from './amounts';
+import { addUp, Totals } from './amounts';
 import { Balances, BalanceStats } from './Balances';
 import { exact, rounded } from './currency';
 import { ExportCharges } from './ExportCharges';
-import { largest, overTime, type Group, type Interval } from './series';
+import { largest, overTime, type Interval } from './series';
 import { w } from './words';
 
 const t = texts({
@@ -76,44 +76,69 @@ interface Selection {
   side: Side;
   interval: Interval;
   project?: string;
+  /** Only the pools of this region. */
+  region?: string;
   by?: string;
-  total?: boolean;
+}
+
+interface Report extends Selection {
+  /** Each group in each period. */
+  rows: Row[];
+  /** Each group over all periods. */
+  byGroup: Row[];
+  /** All groups over all periods. */
+  totals: Row[];
+}
+
+async function readCost(query: Selection & { total?: boolean }): Promise<Row[]> {
+  const rows = await allPages((page) => http.GET('/v1/reports/cost', { params: { query: { ...query, ...page } } }));
+  return rows.filter((row) => row.amount_micro !== 0);
 }
 
 /** The rows come with their selection, because the previous ones stay on screen while others load. */
-function useCost(selection: Selection): UseQueryResult<Selection & { rows: Row[] }> {
+function useReport(selection: Selection): UseQueryResult<Report> {
   return useQuery({
     queryKey: ['cost', selection],
     queryFn: async () => {
-      const rows = await allPages((page) =>
-        http.GET('/v1/reports/cost', { params: { query: { ...selection, ...page } } }),
-      );
-      return { ...selection, rows: rows.filter((row) => row.amount_micro !== 0) };
+      const [rows, byGroup, totals] = await Promise.all([
+        readCost(selection),
+        readCost({ ...selection, total: true }),
+        readCost({ ...selection, total: true, by: undefined }),
+      ]);
+      return { ...selection, rows, byGroup, totals };
     },
     placeholderData: keepPreviousData,
     ...POLL,
   });
 }
 
-/** With `within`, only the use of this region's own pools, or only the trade with other regions. */
-function TotalStat({ label, within, ...selection }: Selection & { label: string; within?: boolean }): ReactNode {
+/** With `trade`, only what was bought from other regions or sold to them. */
+function TotalStat({ label, trade, ...selection }: Selection & { label: string; trade?: boolean }): ReactNode {
   const { region } = useAccess();
-  const by = selection.side === 'buyer' ? 'region' : 'buyer';
-  const all = useCost({ ...selection, by, total: true }).data?.rows;
-  const rows = all?.filter((row) => within === undefined || within === (row.group[by] === region));
-  const value = rows ? <Totals amounts={rows.map((row) => [row.currency, row.amount_micro])} /> : MISSING;
+
+  const read = async (): Promise<ReturnType<typeof addUp>> => {
+    if (!trade) return readCost({ ...selection, total: true });
+
+    // The report has no filter that leaves one region out.
+    const by = selection.side === 'buyer' ? 'region' : 'buyer';
+    const rows = await readCost({ ...selection, total: true, by });
+    return addUp(rows.filter((row) => row.group[by] !== region));
+  };
+  const { data } = useQuery({ queryKey: ['cost-total', selection, trade], queryFn: read, ...POLL });
+
   const note = [selection.project, lately.label(selection.interval)].filter(Boolean).join(' · ');
-  return <Stat label={label} value={value} note={note} />;
+  return <Stat label={label} value={data ? <Totals totals={data} /> : MISSING} note={note} />;
 }
 
-function Breakdown({ rows, interval, by = '', currency }: Selection & { rows: Row[]; currency: string }): ReactNode {
-  const { periods, groups } = overTime(
-    rows.filter((row) => row.currency === currency),
-    interval,
-    by,
-  );
-  const total = groups.reduce((sum, group) => sum + group.total, 0);
-  const title = ({ name }: Group): string => name || (by === 'chip' ? t.noChip : common.none);
+function Breakdown({ interval, by = '', currency, ...report }: Report & { currency: string }): ReactNode {
+  const isShown = (row: Row): boolean => row.currency === currency;
+  const ranked = report.byGroup.filter(isShown).sort((a, b) => b.amount_micro - a.amount_micro);
+  const { periods, groups } = overTime(report.rows.filter(isShown), ranked, interval, by);
+
+  const total = report.totals.find(isShown)?.amount_micro;
+  const share = (row: Row): number => (total ? row.amount_micro / total : 0);
+  const nameOf = (row: Row): string => row.group[by] ?? '';
+  const title = (name: string): string => name || (by === 'chip' ? t.noChip : common.none);
   return (
     <>
       <div className="spend-chart">
@@ -123,41 +148,43 @@ function Breakdown({ rows, interval, by = '', currency }: Selection & { rows: Ro
           stacked
           height={280}
           categories={periods}
-          series={largest(groups, SERIES_MAX, t.others).map((group) => ({ name: title(group), values: group.values }))}
+          series={largest(groups, SERIES_MAX, t.others).map(({ name, values }) => ({ name: title(name), values }))}
           format={(micro) => money(micro, currency)}
           formatAxis={(micro) => compact(micro / 1e6)}
         />
       </div>
       <Rows
         label={dimensions.label(by)}
-        rows={groups}
-        rowKey={({ name }) => name}
+        rows={ranked}
+        rowKey={nameOf}
         empty={null}
         columns={[
           {
             title: dimensions.label(by),
-            cell: (group) =>
-              by === 'project' && group.name ? (
-                <Link to={`/billing/receipts?project=${encodeURIComponent(group.name)}`}>{group.name}</Link>
+            cell: (row) =>
+              by === 'project' && nameOf(row) ? (
+                <Link to={`/billing/receipts?project=${encodeURIComponent(nameOf(row))}`}>{nameOf(row)}</Link>
               ) : (
-                title(group)
+                title(nameOf(row))
               ),
           },
           {
             title: t.share,
             width: '40%',
             secondary: true,
-            cell: (group) => (
+            cell: (row) => (
               <div className="share">
-                <Meter share={group.total / total} label={title(group)} />
-                {percent(group.total / total)}
+                <Meter share={share(row)} label={title(nameOf(row))} />
+                {percent(share(row))}
               </div>
             ),
           },
           {
             title: w.amount,
             align: 'right',
-            cell: (group) => <span title={exact(group.total, currency)}>{rounded(group.total, currency)}</span>,
+            cell: ({ amount_micro }) => (
+              <span title={exact(amount_micro, currency)}>{rounded(amount_micro, currency)}</span>
+            ),
           },
         ]}
       />
@@ -166,7 +193,7 @@ function Breakdown({ rows, interval, by = '', currency }: Selection & { rows: Ro
 }
 
 export default function Spend(): ReactNode {
-  const { can } = useAccess();
+  const { can, region } = useAccess();
   const [params, change] = useQueryParams();
   const projects = useProjectNames().filter((name) => can('cost', name));
   const regionWide = can('cost');
@@ -174,7 +201,7 @@ export default function Spend(): ReactNode {
   const interval = ranges.parse(params.interval) ?? 'day';
   const by = DIMENSIONS[side].find((name) => name === params.by) ?? DIMENSIONS[side][0];
   const project = side === 'buyer' ? params.project : undefined;
-  const cost = useCost({ side, interval, by, project });
+  const cost = useReport({ side, interval, by, project });
   const currencies = [...new Set(cost.data?.rows.map((row) => row.currency))].sort();
   const currency = currencies.find((code) => code === params.currency) ?? currencies[0];
 
@@ -194,9 +221,9 @@ export default function Spend(): ReactNode {
       <div className="stats">
         {regionWide ? (
           <>
-            <TotalStat label={t.buyer} within={false} side="buyer" interval={interval} project={project} />
-            <TotalStat label={t.provider} within={false} side="provider" interval={interval} />
-            <TotalStat label={t.own} within side="buyer" interval={interval} project={project} />
+            <TotalStat label={t.buyer} trade side="buyer" interval={interval} project={project} />
+            <TotalStat label={t.provider} trade side="provider" interval={interval} />
+            <TotalStat label={t.own} region={region} side="buyer" interval={interval} project={project} />
             <BalanceStats />
           </>
         ) : (

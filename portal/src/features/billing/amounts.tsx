@@ -11,16 +11,29 @@ function headline(micro: number, currency: string): string {
   return micro > 0 && whole === 0 ? `< ${figure(unitMicro(currency), currency)}` : figure(whole, currency);
 }
 
-/** One total for each currency, since currencies are never added. */
-export function Totals({ amounts }: { amounts: [currency: string, micro: number][] }): ReactNode {
+interface Amount {
+  currency: string;
+  amount_micro: number;
+}
+
+/** Adds amounts by currency. It is only for the totals that the node does not report. */
+export function addUp(amounts: Amount[]): Amount[] {
   const totals = new Map<string, number>();
-  for (const [currency, micro] of amounts) if (micro) totals.set(currency, (totals.get(currency) ?? 0) + micro);
-  if (totals.size === 0) return money(0, null);
+  for (const { currency, amount_micro } of amounts) totals.set(currency, (totals.get(currency) ?? 0) + amount_micro);
+  return [...totals].map(([currency, amount_micro]) => ({ currency, amount_micro }));
+}
+
+/** Shows one total for each currency. */
+export function Totals({ totals }: { totals: Amount[] }): ReactNode {
+  const shown = totals.filter(({ amount_micro }) => amount_micro !== 0);
+  if (shown.length === 0) return money(0, null);
+
+  shown.sort((a, b) => a.currency.localeCompare(b.currency));
   return (
     <span className="amounts">
-      {[...totals].sort().map(([currency, micro]) => (
-        <span key={currency} title={exact(micro, currency)}>
-          {headline(micro, currency)} <small>{currency}</small>
+      {shown.map(({ currency, amount_micro }) => (
+        <span key={currency} title={exact(amount_micro, currency)}>
+          {headline(amount_micro, currency)} <small>{currency}</small>
         </span>
       ))}
     </span>

@@ -12,7 +12,6 @@ const HOUR_MS = 3_600_000;
 
 export interface Group {
   name: string;
-  total: number;
   /** The amount in each period. */
   values: number[];
 }
@@ -35,22 +34,26 @@ function latestPeriods(sample: Row, interval: Interval, now: number): string[] {
   });
 }
 
-/** The groups come with the largest first. */
-export function overTime(rows: Row[], interval: Interval, by: string): { periods: string[]; groups: Group[] } {
+/** One group for each row of `totals`, in their order. */
+export function overTime(
+  rows: Row[],
+  totals: Row[],
+  interval: Interval,
+  by: string,
+): { periods: string[]; groups: Group[] } {
   const last = rows.at(-1);
   const quiet = last ? latestPeriods(last, interval, Date.now()) : [];
   const keys = [...new Set([...quiet, ...rows.map((row) => periodKey(row, interval))])].sort();
-  const groups = new Map<string, Group>();
+
+  const series = new Map(totals.map((row) => [row.group[by] ?? '', keys.map(() => 0)]));
   for (const row of rows) {
-    const name = row.group[by] ?? '';
-    const group = groups.get(name) ?? { name, total: 0, values: keys.map(() => 0) };
-    group.total += row.amount_micro;
-    group.values[keys.indexOf(periodKey(row, interval))] = row.amount_micro;
-    groups.set(name, group);
+    const values = series.get(row.group[by] ?? '');
+    if (values) values[keys.indexOf(periodKey(row, interval))] = row.amount_micro;
   }
+
   const label = (key: string): string =>
     interval === 'hour' ? dateTime(key).slice(11, 16) : interval === 'day' ? key.slice(5) : key;
-  return { periods: keys.map(label), groups: [...groups.values()].sort((a, b) => b.total - a.total) };
+  return { periods: keys.map(label), groups: [...series].map(([name, values]) => ({ name, values })) };
 }
 
 /** Keeps the first groups, and sums the others as `rest`, so that there are at most `count`. */
@@ -58,7 +61,6 @@ export function largest(groups: Group[], count: number, rest: string): Group[] {
   if (groups.length <= count) return groups;
   const merged = groups.slice(count - 1).reduce((sum, group) => ({
     name: rest,
-    total: sum.total + group.total,
     values: sum.values.map((value, index) => value + (group.values[index] ?? 0)),
   }));
   return [...groups.slice(0, count - 1), merged];

@@ -15,7 +15,7 @@ import { required } from '@/ui/forms';
 import { NumberField } from '@/ui/NumberField';
 import { Facts } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
-import { Totals } from '../amounts';
+import { addUp, Totals } from '../amounts';
 import { w } from '../words';
 import { NoteField } from './decisions';
 
@@ -57,7 +57,7 @@ function Review({ incident, items, repeated }: Preview): ReactNode {
         items={[
           [t.runs, number(items.length)],
           [t.repeated, repeated > 0 && number(repeated)],
-          [t.estimate, <Totals amounts={items.map((note) => [note.currency, note.amount_micro])} />],
+          [t.estimate, <Totals totals={addUp(items)} />],
         ]}
       />
       {apply.isSuccess ? (

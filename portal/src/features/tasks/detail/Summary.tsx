@@ -109,9 +109,7 @@ function Cost({ task }: { task: Task }): ReactNode {
   return (
     <Stat
       label={hasEnded(task) ? t.cost : t.costSoFar}
-      value={
-        totals.length > 0 ? <Totals amounts={totals.map((total) => [total.currency, total.amount_micro])} /> : MISSING
-      }
+      value={totals.length > 0 ? <Totals totals={totals} /> : MISSING}
       note={[...notes].join(' · ')}
     />
   );
