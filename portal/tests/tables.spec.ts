@@ -1,6 +1,7 @@
 // A wide table keeps its names, amounts and actions in view, and has a column for every metric.
 import { expect, expectAccessible, openAs, submit, test } from './fixtures';
-import { call, cli } from './ring';
+import { call, cli, HOME } from './ring';
+import { useSamples } from './samples';
 
 test.use({ viewport: { width: 1280, height: 800 } });
 
@@ -36,6 +37,29 @@ test("an invoice's large amounts are in view", async ({ page }) => {
 
   await openAs(page, 'finance', `/billing/invoices/${number}`);
   await expect(page.getByRole('cell', { name: '987,654.32' })).toBeInViewport({ ratio: 0.99 });
+});
+
+test("an appeal's buttons are in view beside long names", async ({ page }) => {
+  const name = 'a-name-that-is-long-enough-to-widen-the-table';
+  await useSamples(page, { 'credit/appeals': [{ holder: HOME, state: 'open', subject: name, filed_by: name }] });
+
+  await openAs(page, 'operator', '/supply/credit?tab=appeals');
+  await expect(page.getByRole('button', { name: 'Reject' })).toBeInViewport({ ratio: 1 });
+});
+
+test('a large total stays on one line', async ({ page }) => {
+  await useSamples(page, {
+    'reports/cost': [{ period: { name: '2027-01-01', start: '2027-01-01' }, amount_micro: 12_345_678_900_000 }],
+  });
+  await openAs(page, 'finance', '/billing');
+
+  const total = page.locator('.stat', { hasText: 'Use of own pools' }).getByText('12,345,678.90');
+  const lines = await total.evaluate(({ firstChild }) => {
+    const range = new Range();
+    range.selectNode(firstChild);
+    return range.getClientRects().length;
+  });
+  expect(lines).toBe(1);
 });
 
 for (const [locale, stop] of Object.entries({ 'en-US': 'Stop', 'zh-CN': '停止' })) {

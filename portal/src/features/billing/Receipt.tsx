@@ -8,6 +8,7 @@ import { common } from '@/i18n/common';
 import { bytes, dateTime, duration, milli, money, number } from '@/ui/format';
 import { Facts, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
+import './billing.css';
 import { Charging } from './Charging';
 import { DisputeReceipt } from './credit-notes/decisions';
 import { ReceiptNotes } from './credit-notes/NoteTable';
@@ -127,8 +128,8 @@ function Details({ receipt }: { receipt: View }): ReactNode {
       {dispute && <DisputeAlert dispute={dispute} />}
       {receipt.correction && <Alert type="info" showIcon title={t.corrected} description={receipt.correction} />}
       <div className="stats">
-        <Stat label={w.amount} value={exact(receipt.amount_micro, currency)} />
-        <Stat label={t.agreed} value={exact(receipt.agreed_micro, currency)} />
+        <Stat label={w.amount} value={<span className="amounts">{exact(receipt.amount_micro, currency)}</span>} />
+        <Stat label={t.agreed} value={<span className="amounts">{exact(receipt.agreed_micro, currency)}</span>} />
         <Stat
           label={(receipt.charging?.terms.rates.length ?? 0) > 1 ? t.highest : t.price}
           value={money(receipt.price_hour_micro, currency)}

@@ -100,7 +100,7 @@ export function Releases(): ReactNode {
       columns={[
         { title: t.release, cell: (row) => <strong>{row.release}</strong> },
         { title: common.state, cell: ({ state }) => states.status(state) },
-        { title: t.issued, cell: (row) => row.issued },
+        { title: t.issued, cell: (row) => row.issued.slice(0, 10) },
         { title: t.publisher, cell: ({ publisher, sha256 }) => publisher ?? (sha256 ? MISSING : t.builtIn) },
         { title: t.added, align: 'right', secondary: true, cell: ({ added }) => number(added) },
         { title: t.changed, align: 'right', secondary: true, cell: ({ changed }) => number(changed) },

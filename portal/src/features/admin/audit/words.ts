@@ -55,6 +55,7 @@ const word = labels({
   'dataset-cache': ['Dataset cache', '数据集缓存'],
   datasets: ['Dataset', '数据集'],
   dictionary: ['Dictionary', '字典'],
+  document: ['Document', '文档'],
   documents: ['Document', '资质文件'],
   governance: ['Governance', '联邦治理'],
   grants: ['Grant', '授权'],

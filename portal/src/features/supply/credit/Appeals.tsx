@@ -42,7 +42,7 @@ function Decision({ appeal }: { appeal: Schema['AppealView'] }): ReactNode {
         body: { uphold, reason: reason || null },
       });
   return (
-    <span className="row">
+    <span className="row row-actions">
       <DialogButton
         label={t.uphold}
         button={{ size: 'small' }}
@@ -94,7 +94,7 @@ export function Appeals(): ReactNode {
               </span>
             ),
           },
-          { title: t.decision, wrap: true, cell: (row) => <Decision appeal={row} /> },
+          { title: t.decision, align: 'right', wrap: true, cell: (row) => <Decision appeal={row} /> },
         ]}
       />
     </Panel>

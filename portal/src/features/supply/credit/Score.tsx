@@ -164,7 +164,7 @@ function History({ score: { subject, holder } }: { score: Score }): ReactNode {
             cell: (row) =>
               row.citations.map((citation, index) => <Citation key={index} citation={citation} local={local} />),
           },
-          { title: t.appeal, cell: appeal },
+          { title: t.appeal, align: 'right', cell: appeal },
         ]}
       />
     </Panel>

@@ -43,6 +43,7 @@ const detailLabel = labels({
   volumes: ['Volumes', '存储卷'],
   user_data: ['User data', '用户数据'],
   chip: ['Chip', '芯片'],
+  follows_order: ['Follows the order', '前序工单'],
 });
 
 const eventLabel = labels({

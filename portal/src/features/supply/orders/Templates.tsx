@@ -177,7 +177,7 @@ function Actions({ layer }: { layer: Layer }): ReactNode {
   const remove = (): Promise<unknown> =>
     http.DELETE('/v1/order-templates/{pool}/{kind}', { params: { path: { pool, kind }, query: { revision } } });
   return (
-    <span className="row">
+    <span className="row row-actions">
       <Editor layer={layer} />
       {revision > 0 && (
         <DialogButton
@@ -211,7 +211,7 @@ export function Templates(): ReactNode {
           { title: t.lead, align: 'right', cell: (row) => workingTime(row.effective.lead_time_s) },
           { title: t.deadline, align: 'right', cell: (row) => workingTime(row.effective.deadline_s) },
           { title: t.hours, cell: (row) => `${row.effective.working_hours} (${row.effective.time_zone})` },
-          writes && { title: common.actions, cell: (row) => <Actions layer={row} /> },
+          writes && { title: common.actions, align: 'right', cell: (row) => <Actions layer={row} /> },
         ]}
       />
     </Panel>
