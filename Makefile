@@ -13,6 +13,7 @@ BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
 SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count
 MARATHON = python3 -B tests/marathon/run.py --programs $(BIN)
+RECOVERY = python3 -B tests/recovery/trial.py --programs $(or $(PROGRAMS),$(BIN))
 STAGE   := scripts/ci/stage.py
 IDLE    := nice -n 19
 NEEDS   := scripts/ci/needs.py
@@ -41,6 +42,8 @@ OLD_COMMIT ?= $(shell cat tests/released/last-release)
 # make marathon: there is also the site slurm-ssh
 MARATHON_SITES ?= workers slurm
 MARATHON_SEEDS ?= 1 2 3
+# make trial-restore
+RESTORE_SEEDS ?= 1 2 3
 # make trial-libraries: LIBRARIES selects programs, as in LIBRARIES="optuna megatron"
 LIBRARIES_ENV ?= $(CARGO_TARGET_DIR)/libraries
 # make focus
@@ -50,7 +53,7 @@ PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-checkpoint bench-transfers evaluate sim sim-governance sim-long goodput fuzz chaos soak soak-standby mix mix-leak sdk backends \
 	backends-down bench-gateway trial-gateway trial-serving gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal clean \
-	test-build test-docs test-nodes test-rust test-simulator test-mix test-marathon test-browser release-tools profiling e2e quick check-slow check-scripts \
+	test-build test-docs test-nodes test-rust test-simulator test-mix test-marathon test-restore-routes test-browser release-tools profiling e2e quick check-slow check-scripts \
 	check-portal
 
 FIRST_TARGETS := ring build unit test check package
@@ -113,7 +116,7 @@ test-build: setup
 test-docs:
 	$(STAGE) "doc tests" $(IDLE) $(CARGO) test --workspace --doc
 test-nodes:
-	@$(MAKE) test-rust; code=$$?; $(MAKE) test-mix test-marathon test-browser && exit $$code
+	@$(MAKE) test-rust; code=$$?; $(MAKE) test-mix test-marathon test-restore-routes test-browser && exit $$code
 test-rust:
 	$(STAGE) "Rust tests" $(NEXTEST) --filterset "$$($(NEEDS) filter $(MISSING))"
 test-simulator:
@@ -123,6 +126,8 @@ test-mix:
 		--events kill,provider-restored,project-removed --output $(CARGO_TARGET_DIR)/soak
 test-marathon:
 	$(NEEDS) left-out $(MISSING) marathon || $(STAGE) "marathon" $(MARATHON) --only die drain replace --seed $(SEED) --slack 3
+test-restore-routes:
+	$(NEEDS) left-out $(MISSING) marathon || $(STAGE) "routes of the restore trial" $(RECOVERY) --routes
 test-browser:
 	$(NEEDS) left-out $(MISSING) browser || $(STAGE) "browser tests" make test-portal
 
@@ -157,7 +162,7 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh
 	$(wildcard scripts/backends/kubelet/*.sh) node/workloads/tasks/src/service/environments/build.sh \
 	node/workloads/tasks/src/service/environments/build/activate.sh \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh scripts/ring.sh scripts/ci/busy.sh scripts/deny.sh scripts/syft.sh
-LINTED_PYTHON := node/workloads/tasks/src/service/environments/build tests/marathon tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/places tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/without-sha.py scripts/bench-environment.py scripts/compare-environments.py tests/counterparts/chat tests/packages/helm adapters/tests/adapters/local_sandbox
+LINTED_PYTHON := node/workloads/tasks/src/service/environments/build tests/marathon tests/recovery tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/places tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/without-sha.py scripts/bench-environment.py scripts/compare-environments.py tests/counterparts/chat tests/packages/helm adapters/tests/adapters/local_sandbox
 
 quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, without compiling the product
 	@scripts/setup.sh lint
@@ -179,7 +184,7 @@ check-scripts:
 	cmp configs/kubernetes/rbac.yaml packaging/helm/files/rbac.yaml
 	modules=$$($(NPM))/node_modules && cd tests/counterparts/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
 	tools=$$(scripts/python.sh) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
-		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples tests/marathon \
+		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples tests/marathon tests/recovery \
 		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ tests/machines scripts/backends/kubelet scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/without-sha.py scripts/bench-environment.py scripts/compare-environments.py tests/packages/helm
 	python3 -B -m unittest discover scripts/ci
 check-portal:
@@ -235,6 +240,13 @@ bench-platforms: release-tools ## 1,000 short jobs through the Slurm and Kuberne
 .PHONY: trial-machines
 trial-machines: build ## machines from another region through an outage and a restore, after `make backends KEEP=1 BACKENDS="openstack vmware"`
 	python3 -B tests/machines/run.py --programs $(BIN) --platforms $(PLATFORMS)
+
+.PHONY: trial-restore
+trial-restore: $(if $(PROGRAMS),,build) ## every kind of change, a backup among them, and a restore, with 2 and 3 regions (needs root; docs/internals/trials.md)
+	for regions in 2 3; do for escrow in "" --withdraw; do \
+		$(RECOVERY) --regions $$regions $$escrow --split || exit; \
+		for seed in $(RESTORE_SEEDS); do $(RECOVERY) --regions $$regions $$escrow --seed $$seed || exit; done; \
+	done; done
 
 trial-slow-link: build ## a region joins a registry of 10,000 identifiers over a link of 500 kbit/s (needs root)
 	@scripts/setup.sh test
