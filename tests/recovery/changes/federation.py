@@ -167,7 +167,8 @@ def admit_and_expel(s: Scene) -> Steps:
     reading = s.home.list_reading("/members", "state", "city", "enterprise_codes", region=NEWCOMER)
     yield reading
     s.home.post(f"{member}/approve", request=request)
-    s.wait_for_state(s.partner, member, "active")
+    for peer in s.world.peers:
+        s.wait_for_state(peer.api, member, "active")
 
     votes: dict[str, dict[str, Any]] = {
         "enterprises": {"enterprises": ["PHARBIN01"]},
@@ -178,5 +179,5 @@ def admit_and_expel(s: Scene) -> Steps:
     }
     for verb, body in votes.items():
         yield reading
-        s.partner.post(f"{member}/{verb}", body)
-        s.home.post(f"{member}/{verb}", body)
+        for voter in reversed(s.world.members):
+            voter.api.post(f"{member}/{verb}", body)
