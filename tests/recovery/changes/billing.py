@@ -226,12 +226,15 @@ def payment_reading(s: Scene) -> Reading:
 
 
 def claim_payment(s: Scene) -> None:
+    # Only regions that have traded can record a payment.
+    sold_receipt(s)
     s.partner.post("/payments", direction="sent", partner=HOME, currency="CNY", amount_micro=YUAN, reference=s.name)
     s.wait("the claim", payment_reading(s))
 
 
 @change("POST /payments")
 def record_sent_payment(s: Scene) -> Steps:
+    bought_receipt(s)
     yield payment_reading(s)
     s.home.post("/payments", direction="sent", partner=PARTNER, currency="CNY", amount_micro=YUAN, reference=s.name)
 
