@@ -4,7 +4,7 @@ import hashlib
 import random
 from typing import Any
 
-from api import Api, Reading, together
+from api import Api, Reading, together, unless_missing
 from change import Scene, Stage, Steps, change
 from losses import Loss
 from world import GIB, HOME, LOCAL, PARTNER
@@ -56,6 +56,11 @@ def new_dataset(s: Scene, region: str, *options: Any) -> str:
     return f"/datasets/{s.name}"
 
 
+def copies_reading(api: Api, dataset: str) -> Reading:
+    """A copy that is fetched again moves to the end of the list, so the order does not count."""
+    return unless_missing(lambda: sorted(api.get(dataset)["stored_in"]))
+
+
 def wait_for_copy(s: Scene, api: Api, dataset: str, region: str) -> None:
     s.wait(f"a copy in {region}", lambda: region in api.get(dataset)["stored_in"])
 
@@ -86,7 +91,7 @@ def confirm_copies(s: Scene) -> Steps:
 @change("PUT /datasets/{dataset}/copies/{region}")
 def copy_dataset(s: Scene) -> Steps:
     dataset = new_dataset(s, HOME, "--copies", 1)
-    yield s.project.reading(dataset, "stored_in")
+    yield copies_reading(s.project, dataset)
     s.project.put(f"{dataset}/copies/{PARTNER}")
 
 
@@ -95,7 +100,7 @@ def delete_copy(s: Scene) -> Steps:
     dataset = new_dataset(s, HOME, "--copies", 1)
     s.project.put(f"{dataset}/copies/{PARTNER}")
     wait_for_copy(s, s.project, dataset, PARTNER)
-    yield s.project.reading(dataset, "stored_in")
+    yield copies_reading(s.project, dataset)
     s.project.delete(f"{dataset}/copies/{PARTNER}")
 
 
@@ -117,7 +122,7 @@ def delete_guest_datasets(s: Scene) -> Steps:
     dataset = new_dataset(s, PARTNER, "--copies", 1)
     s.partner.put(f"{dataset}/copies/{HOME}")
     wait_for_copy(s, s.partner, dataset, HOME)
-    yield together(s.home.reading("/dataset-cache", "guest_bytes"), s.partner.reading(dataset, "stored_in"))
+    yield together(s.home.reading("/dataset-cache", "guest_bytes"), copies_reading(s.partner, dataset))
     s.home.delete(f"/dataset-cache/guests/{PARTNER}?force=true")
 
 
