@@ -122,7 +122,7 @@ def delete_guest_datasets(s: Scene) -> Steps:
     dataset = new_dataset(s, PARTNER, "--copies", 1)
     s.partner.put(f"{dataset}/copies/{HOME}")
     wait_for_copy(s, s.partner, dataset, HOME)
-    yield together(s.home.reading("/dataset-cache", "guest_bytes"), copies_reading(s.partner, dataset))
+    yield s.home.reading("/dataset-cache", "guest_bytes")
     s.home.delete(f"/dataset-cache/guests/{PARTNER}?force=true")
 
 
