@@ -2,7 +2,7 @@
 
 use crate::accounts::ownership::{User, text};
 use crate::money::budgets::{document, raise_price, start};
-use crate::money::tariffs::prints;
+use crate::money::tariffs::{file, prints};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, shell_task};
 use serde_json::{Value, json};
 
@@ -35,6 +35,27 @@ async fn an_array_is_quoted_and_charged_at_most_its_budget_also_if_it_is_retried
     let receipts = items(&ring.get(0, "/v1/receipts").await.unwrap());
     let charged_micro: u64 = receipts.iter().filter_map(|receipt| receipt["amount_micro"].as_u64()).sum();
     assert!((1..=13_000_000).contains(&charged_micro), "{receipts:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_array_fails_if_its_budget_does_not_cover_the_egress_of_one_element() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let tariff = "name = 't'\npool = 'main'\ncurrency = 'CNY'\n[price]\ncpu_core_hour = 1\nmemory_gib_hour = 0\n\
+        chip_hour = 0\negress_gib = 1024\n";
+    prints(&ring, 1, &format!("tariff set {}", file(&ring, "tariff.toml", tariff)), 0, "");
+    let is_priced = |pool: &Value| pool["region"] == "r1" && pool["cpu_core_hour_micro"] == 1_000_000;
+    ring.wait_for(0, "/v1/pools", |page| items(page).iter().any(is_priced)).await;
+
+    // An element may send 1 MiB, for 1 CNY.
+    let mut array = shell_task("sweep", "touch out", &["r1"]);
+    array["array"] = json!("0-9");
+    array["budget"] = json!({ "amount_minor": 30, "currency": "CNY" });
+    let client = ring.client(0).unwrap();
+    let id = start(&client, &array, "array").await;
+
+    let task = ended(&client, &id, WAIT_TIMEOUT).await.unwrap();
+    assert!(task["state"] == "failed" && task["reason"]["code"] == "budget_exceeded", "{task}");
+    assert!(text(&task["reason"]["detail"]).contains("with its egress"), "{task}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

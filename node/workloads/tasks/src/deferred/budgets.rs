@@ -23,8 +23,8 @@ pub struct ArrayBudget {
     pub limit_micro: u64,
     /// A run until its time limit. It is 0 if a pool is free, or no price was known.
     run_micro: u64,
-    /// What must be left for a run to start.
-    start_micro: u64,
+    /// What must be left for a run to start, at list prices and with the egress of its outputs.
+    pub(crate) start_micro: u64,
 }
 
 /// An open array whose budget billing must enforce.
@@ -55,13 +55,12 @@ impl ArrayBudget {
                 let micro = price_of(price.hour_micro, ms).saturating_add(price.egress_micro);
                 (micro == 0 || price.currency == budget.currency).then_some(micro)
             });
-            // Whether the whole budget pays for a run, the negotiator decides as for a single task.
-            costs.min().unwrap_or(0).min(limit_micro)
+            costs.min().unwrap_or(0)
         };
         Some(Self {
             currency: budget.currency.clone(),
             limit_micro,
-            run_micro: cheapest(time.total_ms()),
+            run_micro: cheapest(time.total_ms()).min(limit_micro),
             start_micro: cheapest(time.start_ms()),
         })
     }
@@ -74,7 +73,8 @@ impl ArrayBudget {
     /// How many elements may be in progress with `left_micro`: those that it pays to their time limit, so that it does
     /// not run out with all of them half done. The last of the money goes to one element at a time.
     pub(crate) fn elements_max(&self, left_micro: u64) -> u64 {
-        if left_micro < self.start_micro {
+        // Whether the whole budget pays for a run, the negotiator decides as for a single task.
+        if left_micro < self.start_micro.min(self.limit_micro) {
             return 0;
         }
         left_micro.checked_div(self.run_micro).unwrap_or(u64::MAX).max(1)

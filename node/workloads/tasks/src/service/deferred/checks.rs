@@ -138,7 +138,21 @@ impl TaskService {
         let admitted = self.deferred_admission(array).ok()??.budget?;
         let budget = self.read_model().current_budget(array, admitted);
 
-        let is_used_up = budget.elements_max(left_micro) == 0;
-        is_used_up.then(|| format!("{}, which starts no further element", rest_in_words(&budget, left_micro)))
+        let is_short = left_micro < budget.start_micro;
+        if budget.elements_max(left_micro) > 0 && !(is_short && self.is_refused_for_money(array)) {
+            return None;
+        }
+
+        let needed = amount_in_words(budget.start_micro, &budget.currency);
+        let rest = rest_in_words(&budget, left_micro);
+        Some(format!("{rest}, which starts no further element: a run needs {needed} to start, with its egress"))
+    }
+
+    /// Whether the first element in progress waits because of a budget.
+    fn is_refused_for_money(&self, array: TaskId) -> bool {
+        let first = self.deferred().read(array, |array| array.schedule.live().next().map(|at| array.element_id(at)));
+        let task = first.flatten().and_then(|element| self.read_model().task(element).ok()?);
+
+        task.and_then(|task| task.summary.reason).is_some_and(|reason| reason.code == ReasonCode::BudgetExceeded)
     }
 }
