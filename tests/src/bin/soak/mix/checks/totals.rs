@@ -60,7 +60,7 @@ fn check_month(region: &Region, month: &str) -> anyhow::Result<()> {
         let own = charges.iter().filter(|charge| charge["invoice"] == invoice["number"]).filter(is_usage);
         let charged: i64 = own.filter_map(|charge| charge["amount_micro"].as_i64()).sum();
 
-        let signed = &invoice["total"]["usage_micro"];
+        let signed = &invoice["usage_micro"];
         ensure!(*signed == charged, "invoice {} is for {signed}, and its charges for {charged}", invoice["number"]);
     }
     Ok(())
