@@ -4275,6 +4275,7 @@ export interface components {
 			chip_model?: string | null;
 			ending: boolean;
 			failures: number;
+			held?: boolean;
 			idle_s: number;
 			image?: string | null;
 			join_timeout_s: number;
@@ -5867,6 +5868,7 @@ export interface components {
 				chip_model?: string | null;
 				ending: boolean;
 				failures: number;
+				held?: boolean;
 				idle_s: number;
 				image?: string | null;
 				join_timeout_s: number;
@@ -7519,6 +7521,7 @@ export interface components {
 		};
 		Product: "compute" | "spot" | "service" | "workspace" | "booking" | "booked_run" | "cancellation_fee" | "machine" | "reservation" | "storage" | "egress";
 		ProjectHoldView: {
+			already_run: string[];
 			command: string;
 			is_confined: boolean;
 			project: string;
