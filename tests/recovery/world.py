@@ -9,7 +9,7 @@ from functools import cached_property
 from pathlib import Path
 
 from api import Api
-from cloud import RULES, Cloud
+from fake_cloud import RULES, Cloud
 from markers import Markers
 from regions import Region
 from shell import Word, run, spawn, wait_for
