@@ -52,7 +52,8 @@ function refuseRequests() {
     const { pathname } = new URL(request.url);
 
     // These change nothing, and are not the request of a form.
-    if (/\/watch$|:(validate|preview|inspect)$|versions:estimate$/.test(pathname)) return fetchFromRing(request);
+    if (/\/watch$|:(validate|preview|inspect)$|(versions|snapshots):estimate$/.test(pathname))
+      return fetchFromRing(request);
 
     // A resize is submitted only after its dry run, which returns the machine.
     if (request.method === 'PATCH' && request.url.includes('dry_run=true')) {
