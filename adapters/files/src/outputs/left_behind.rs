@@ -146,6 +146,11 @@ fn fingerprint(stat: &Stat) -> [u8; 8] {
 pub(super) fn write_baseline(work: &Path, temporary: &[TemporaryFolder], archives: &Path) -> io::Result<()> {
     let mut versions = Vec::new();
     walk_all(work, temporary, &Covered::default(), |_, _, stat| versions.push(fingerprint(stat)));
+    // A missing baseline reads as an empty one, which saves a run without inputs two inodes.
+    if versions.is_empty() {
+        return Ok(());
+    }
+
     versions.sort_unstable();
     std::fs::create_dir_all(archives)?;
     std::fs::write(archives.join(BASELINE), versions.as_flattened())
