@@ -444,7 +444,11 @@ impl Placement {
         service.resolve_with(models);
         node_tasks::service::retention::start(&service, kept, stop);
         let dataset_repair = datasets.0.repairer();
-        node_tasks::copies::start(&service, run_services.checkpoints.clone(), dataset_repair, stop);
+        let copy_settings = node_tasks::copies::CopySettings {
+            durability: config.negotiation.durability,
+            custodian_regions: config.negotiation.custodian_regions.clone(),
+        };
+        node_tasks::copies::start(&service, run_services.checkpoints.clone(), dataset_repair, copy_settings, stop);
         background::spawn("log_copies", Arc::clone(&service).keep_logs_copied(stop.clone()));
         service.spawn_background_tasks(stop);
         Ok(Self {

@@ -11,5 +11,6 @@ mod flaws;
 mod only_copies;
 mod outages;
 mod recovery;
+mod sealed_inputs;
 mod standby;
 mod status;

@@ -401,6 +401,8 @@ tables! {
     TASK_CHECKPOINT_HISTORY = b'<', Omitted(AtPeers);
     /// Where the files of tasks are copied, and how long they are kept.
     TASK_COPIES = 0xb9, Omitted(Derived);
+    /// The keys and parts of the encrypted copies of inputs that no custodian has.
+    SEALED_INPUTS = 0xb7;
     /// The Git commit of each task, and the numbers of its `metrics.json`.
     TASK_NOTES = 0xbe, Omitted(Derived);
     /// Up to release 0.5.0, when anybody last downloaded each artifact.

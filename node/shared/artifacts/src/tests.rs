@@ -9,6 +9,7 @@ mod folders;
 mod parts;
 mod possession;
 mod room;
+mod sealed;
 
 use super::*;
 use crate::protocol::{Answer, BYTES_FOLLOW, Chunked};

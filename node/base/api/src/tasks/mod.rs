@@ -229,8 +229,9 @@ pub struct TaskView {
     /// The custodian that currently manages the task.
     pub holder: String,
     /// Replication of the inputs: `none`; `copied` once all custodians have confirmed their copies (a custodian other
-    /// than the origin reports only its own copy), or one has if they exceed 64 MiB; `unconfirmed` before that;
-    /// `origin_only` if no copies are made. In the last two cases the task may end as `input_lost` if its origin is lost.
+    /// than the origin reports only its own copy), or one has if they exceed 64 MiB, or another region keeps them
+    /// encrypted; `unconfirmed` before that; `origin_only` if no custodian makes a copy, and there is no encrypted one.
+    /// In the last two cases the task may end as `input_lost` if its origin is lost.
     pub inputs_kept: String,
     /// Whether cancellation was requested.
     pub cancel_requested: bool,

@@ -16,8 +16,9 @@ pub(crate) use view::View;
 use crate::objects::{ID_BYTES, ObjectId, Salt};
 use adapter_files::chunks::ENTRY_BYTES;
 use adapter_files::store::{Chunk, FolderManifest, Naming};
+use bytes::Bytes;
 use cpi::ids::ContentDigest;
-use node_storage::encrypted::content::Source;
+use node_storage::encrypted::content::{Access, Ranges, Source};
 use std::io;
 use std::sync::{Arc, OnceLock};
 
@@ -147,10 +148,33 @@ impl Layout {
         Ok(Self::new(table, Some(Arc::new(manifest))))
     }
 
+    /// The content of its file.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let manifest = self.manifest.as_ref().map_or(&[][..], |manifest| manifest.as_bytes());
+        [&self.table.encode(), manifest].concat()
+    }
+
+    pub fn of_bytes(bytes: Bytes) -> io::Result<Arc<Self>> {
+        Self::read(&Source::of_ranges(bytes.len() as u64, Box::new(InMemory(bytes))))
+    }
+
+    /// The same artifact, with the objects that its chunks have in this store.
+    pub fn with_rows(&self, rows: Vec<(Chunk, ObjectId)>) -> Arc<Self> {
+        Self::new(Table { form: self.table.form, size_bytes: self.table.size_bytes, rows }, self.manifest.clone())
+    }
+
     /// The folder, if the artifact is named by its manifest.
     pub fn named_folder(&self) -> Option<Folder> {
         let Form::Folder(Naming::Manifest, salt) = self.table.form else { return None };
         Some(Folder { salt, manifest: self.manifest.clone()? })
+    }
+}
+
+struct InMemory(Bytes);
+
+impl Ranges for InMemory {
+    fn read(&self, at: u64, length: u64, _: Access) -> io::Result<Bytes> {
+        Ok(self.0.slice(at as usize..(at + length) as usize))
     }
 }
 

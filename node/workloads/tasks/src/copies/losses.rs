@@ -69,6 +69,7 @@ fn scan(service: &TaskService, before: &Gaps) -> Gaps {
     // A pin belongs to a task or to a dataset. The loop ignores the id of no task.
     for pin in gaps.keys().chain(before.keys()).filter(|pin| gaps.get(*pin) != before.get(*pin)) {
         repairs.request(Subject::Task(*pin));
+        repairs.request(Subject::SealedInputs(*pin));
         repairs.request(Subject::DatasetsIn(me));
     }
 

@@ -32,6 +32,8 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 pub enum Subject {
     /// A task's inputs, results and latest checkpoint.
     Task(TaskId),
+    /// The inputs of a task or an array, if no custodian has them.
+    SealedInputs(TaskId),
     /// The copies that a region stores of this home's datasets and snapshots.
     DatasetsIn(MemberId),
 }

@@ -194,6 +194,7 @@ pub fn start_prepared(
     for (subject, quota) in driver.records.quotas()? {
         driver.input(subject.input(quota));
     }
+    crate::copies::pause_tasks(driver.records.records(), &mut driver.machine)?;
     crate::holds::pause_tasks(driver.records.records(), &mut driver.machine)?;
     prepare(&mut driver.machine);
     settings.into_iter().for_each(|input| driver.input(input));

@@ -224,7 +224,7 @@ impl TaskService {
     }
 
     /// Like [`Self::task_residency`], under `restrictions`, which include those of `spec`.
-    pub(super) fn residency_under(
+    pub(crate) fn residency_under(
         &self,
         spec: &TaskDocument,
         restrictions: &Restrictions,

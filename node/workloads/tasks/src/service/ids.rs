@@ -4,7 +4,7 @@ use super::now_ms;
 use consensus_base::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 
-pub(super) fn new_id(me: MemberId) -> [u8; 16] {
+pub(crate) fn new_id(me: MemberId) -> [u8; 16] {
     let mut id: [u8; 16] = rand::random();
     id[..6].copy_from_slice(&now_ms().to_be_bytes()[2..]);
     id[6..10].copy_from_slice(&(me.0 as u32).to_be_bytes());
@@ -13,7 +13,7 @@ pub(super) fn new_id(me: MemberId) -> [u8; 16] {
 }
 
 /// When [`new_id`] generated an id.
-pub(super) fn time_of_id(id: TaskId) -> Timestamp {
+pub(crate) fn time_of_id(id: TaskId) -> Timestamp {
     Timestamp((u128::from_be_bytes(id.0) >> 80) as u64)
 }
 

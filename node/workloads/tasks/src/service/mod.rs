@@ -72,7 +72,7 @@ use ed25519_dalek::SigningKey;
 pub use error::TaskError;
 use explain::explain_view;
 pub use ids::origin_of_id;
-use ids::time_of_id;
+pub(crate) use ids::{new_id, time_of_id};
 use node_api::access::{Owner, Permission, Rights};
 use node_api::tasks::{EventView, ExplainView, TaskView};
 pub(crate) use node_api::time::now_ms;
@@ -229,7 +229,12 @@ impl TaskService {
         let latest = latest.filter(|_| !self.parts.store.is_deleted(task.record.task));
         let checkpoint = latest.map(|latest| Box::new(crate::checkpoints::view(&latest, &self.parts.members)));
         let element = self.element_view(task.record.task);
-        let view = task_view(task, self.parts.mesh.me(), &self.parts.members);
+        let mut view = task_view(task, self.parts.mesh.me(), &self.parts.members);
+        if task.custody.custodians.len() == 1 && task.custody.end.is_none() && self.has_sealed_inputs(task.record.task)
+        {
+            "copied".clone_into(&mut view.inputs_kept);
+        }
+
         let reason = view.reason.map(|reason| self.with_quote_advice(task.record.task, reason));
         let reason = reason.map(|reason| self.with_hold_advice(task.record.task, reason));
         TaskView {

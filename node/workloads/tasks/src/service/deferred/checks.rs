@@ -43,6 +43,7 @@ impl TaskService {
             Ok(Some(explanation)) => return Err(Reason::new(ReasonCode::Queued, explanation)),
             Err(error) => return Err(Reason::new(ReasonCode::Busy, error.to_string())),
         }
+        self.check_inputs_at_home(id)?;
 
         let admission =
             self.deferred_admission(id).map_err(|error| Reason::new(ReasonCode::Busy, error.to_string()))?;

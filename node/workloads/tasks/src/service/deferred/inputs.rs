@@ -107,6 +107,8 @@ impl TaskService {
     /// Returns the document of a deferred task with the outputs of its dependencies as inputs, and pins them. Returns
     /// `None` if it takes no outputs. The inputs that differ by element stay for [`Self::take_element_inputs`].
     pub(super) async fn take_inputs(&self, row: &Row) -> Result<Option<Bytes>, TaskError> {
+        self.check_inputs_at_home(row.id).map_err(TaskError::Refused)?;
+
         let mut spec = stored_document(&row.document)?;
         self.inherit_from_dependencies(row, &spec).await?;
 

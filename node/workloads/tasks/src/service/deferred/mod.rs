@@ -12,7 +12,9 @@ use super::admit::{AdmittedTask, Purpose};
 use super::ids::{new_id, time_of_id};
 use super::names::Scope;
 use super::{NewTask, TaskError, TaskService};
+use crate::copies::Subject;
 use crate::deferred::{ADMISSIONS, Amounts, ArrayBudget, DeferredAdmission, DeferredTask, DeferredTasks, Row};
+use crate::negotiation::copies::COPIED_BYTES_MAX;
 use crate::records::TaskRecords;
 use consensus_core::admission::Quote;
 use consensus_core::negotiation::Need;
@@ -78,7 +80,7 @@ impl TaskService {
         id.0[10] &= 0x7f;
         let submitted = time_of_id(id);
         self.subscribe(id, spec.job.notify.clone()).await?;
-        self.keep_inputs(id, &spec).await?;
+        let inputs = self.keep_inputs(id, &spec).await?;
         // Check again: an unpinned input may have been garbage-collected since the first check.
         if let Err(error) = self.find_inputs(&spec) {
             self.forget_inputs(id, &spec).await;
@@ -118,9 +120,14 @@ impl TaskService {
             events: Vec::new(),
         };
         let written = self.deferred().insert(self.read_model().records(), DeferredTask::new(row, spec.job), batch);
-        after.into_iter().for_each(|dependency| self.check_dependency(dependency));
+        after.iter().for_each(|dependency| self.check_dependency(*dependency));
         written.wait().await?;
         reservation.confirm();
+
+        let input_bytes = inputs.iter().filter_map(|digest| self.parts.store.size(digest)).fold(0, u64::saturating_add);
+        if input_bytes > COPIED_BYTES_MAX && !after.is_empty() {
+            self.read_model().repairs().request(Subject::SealedInputs(id));
+        }
         Ok(id)
     }
 

@@ -102,7 +102,7 @@ impl TaskService {
                 durability: "local".to_owned(),
                 custodians: vec![region.clone()],
                 holder: region,
-                inputs_kept: "origin_only".to_owned(),
+                inputs_kept: if self.has_sealed_inputs(id) { "copied" } else { "origin_only" }.to_owned(),
                 cancel_requested: task.schedule.is_cancelled(),
                 submitted_at: rfc3339(row.submitted),
                 started_at: row.started.map(rfc3339),
