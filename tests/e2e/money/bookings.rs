@@ -148,6 +148,10 @@ async fn a_booking_ends_with_its_pool_its_project_or_its_buyers_membership() {
     ring.wait_for(1, "/v1/receipts", |page| items(page).iter().any(is_paid)).await;
     ring.wait_for(0, "/v1/alerts", |page| page.to_string().contains("booking_withdrawn")).await;
 
+    // The fee adds no time to a booking that never began.
+    let is_fee = |item: &Value| item["name"] == "later" && item["run_ms"] == 0;
+    ring.wait_for(1, "/v1/costs", |page| items(page).iter().any(is_fee)).await;
+
     prints(&ring, 1, "booking create second --provider r0 --for 14d --project p -y", 0, "active");
     prints(&ring, 1, "project remove p -y", 5, "booking second (ends)");
     prints(&ring, 1, "project remove p --cascade -y", 0, "");

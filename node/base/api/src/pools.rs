@@ -28,6 +28,12 @@ impl From<Quantity> for QuantityView {
     }
 }
 
+impl From<QuantityView> for Quantity {
+    fn from(QuantityView { cpu_milli, memory_bytes, storage_bytes, chip_milli }: QuantityView) -> Self {
+        Self { cpu_milli, memory_bytes, storage_bytes, chip_milli }
+    }
+}
+
 /// An update of a pool's carbon intensity and prices. Omitted fields keep their values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -1,8 +1,9 @@
 //! Prices by server class, a pool's other terms of sale, and warnings about them.
 
-use crate::pools::PoolView;
+use crate::pools::{ClassView, PoolView};
 use crate::spot::SpotView;
-use consensus_core::negotiation::ClassPrice;
+use consensus_core::negotiation::{ClassPrice, default_size};
+use cpi::resource::{PriceList, Quantity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -36,6 +37,18 @@ impl From<ClassPrice> for ClassPriceView {
     }
 }
 
+impl From<ClassPriceView> for ClassPrice {
+    fn from(view: ClassPriceView) -> Self {
+        let ClassPriceView { cpu_core_hour_micro, memory_gib_hour_micro, chip_hour_micro, .. } = view;
+        let units = PriceList { currency: String::new(), cpu_core_hour_micro, memory_gib_hour_micro, chip_hour_micro };
+
+        let mut price = Self::from(&units);
+        price.server_hour_micro = view.server_hour_micro;
+        price.storage_tib_hour_micro = view.storage_tib_hour_micro;
+        price
+    }
+}
+
 /// A pool with its terms of sale. If its classes' prices differ, the pool's own are the highest of each unit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PricedPool {
@@ -45,6 +58,13 @@ pub struct PricedPool {
     /// The prices of the server classes for which they differ from the pool's.
     #[serde(default)]
     pub class_prices: BTreeMap<String, ClassPriceView>,
+    /// For each server class: an hour of one chip, or of one core if it has no chips. A server's price is divided among them.
+    #[serde(default)]
+    pub unit_hour_micro: BTreeMap<String, u64>,
+    /// For each server class with chips: an hour of one chip with the cores, memory and storage that a task gets by default.
+    /// Those are the smallest share of any listed server with that model.
+    #[serde(default)]
+    pub default_hour_micro: BTreeMap<String, u64>,
     /// The price of one GiB of results that leave its region, in millionths of the currency.
     #[serde(default)]
     pub egress_gib_micro: u64,
@@ -77,6 +97,8 @@ impl From<PoolView> for PricedPool {
         Self {
             pool,
             class_prices,
+            unit_hour_micro: BTreeMap::new(),
+            default_hour_micro: BTreeMap::new(),
             egress_gib_micro: 0,
             unpriced: false,
             require_chips: false,
@@ -101,6 +123,44 @@ impl PricedPool {
         let of_pool =
             ClassPriceView { cpu_core_hour_micro, memory_gib_hour_micro, chip_hour_micro, ..Default::default() };
         self.class_prices.get(class).copied().unwrap_or(of_pool)
+    }
+
+    /// An hour of `size` on a server of one of its classes.
+    pub fn hour_micro(&self, class: &ClassView, size: &Quantity) -> u64 {
+        ClassPrice::from(self.price_of(&class.name)).hour_micro(&class.per_server.into(), size)
+    }
+
+    /// An hour of one chip of a class, or of one core if it has no chips.
+    pub fn unit_micro(&self, class: &ClassView) -> u64 {
+        let price = self.price_of(&class.name);
+        let (own_micro, milli) = match class.per_server.chip_milli {
+            0 => (price.cpu_core_hour_micro, class.per_server.cpu_milli),
+            milli => (price.chip_hour_micro, milli),
+        };
+        own_micro.saturating_add(price.server_hour_micro.saturating_mul(1000).div_ceil(milli.max(1)))
+    }
+
+    /// Sets `unit_hour_micro` and `default_hour_micro` of all pools of a list.
+    pub fn add_hourly_prices(pools: &mut [Self]) {
+        let has_chips = |class: &&ClassView| class.per_server.chip_milli > 0;
+        let mut servers = BTreeMap::<Option<String>, Vec<Quantity>>::new();
+        for class in pools.iter().filter(|it| it.is_on_offer()).flat_map(|it| &it.pool.classes).filter(has_chips) {
+            servers.entry(class.chip_model.clone()).or_default().push(class.per_server.into());
+        }
+
+        for priced in pools {
+            let with_defaults = |class: &ClassView| {
+                let others = servers.get(&class.chip_model).into_iter().flatten().copied();
+                let size = default_size(others.chain([class.per_server.into()]), class.per_server.chip_milli.min(1000));
+                (class.name.clone(), priced.hour_micro(class, &size))
+            };
+            let classes = &priced.pool.classes;
+            let defaults = classes.iter().filter(has_chips).map(with_defaults).collect();
+            let units = classes.iter().map(|class| (class.name.clone(), priced.unit_micro(class))).collect();
+
+            priced.default_hour_micro = defaults;
+            priced.unit_hour_micro = units;
+        }
     }
 }
 

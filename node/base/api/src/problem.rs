@@ -50,6 +50,7 @@ codes! {
     IdempotencyMismatch, "idempotency_mismatch", 409, false, "The idempotency key was used for another request", "Use a new `Idempotency-Key` for a new request.";
     Gone, "gone", 410, false, "The requested events are no longer retained", "Read the list again, then watch without `from`.";
     StaleRevision, "stale_revision", 412, false, "The resource changed since it was read", "Read it again and send its new ETag in `If-Match`.";
+    AlreadyExists, "already_exists", 412, false, "The resource exists already", "Choose another name, or change the existing one by a request without `If-None-Match`.";
     TooLarge, "too_large", 413, false, "The body is too large", "Send a smaller body; `http.body_bytes_max` and `artifacts.object_bytes_max` set the limits.";
     UnsupportedMediaType, "unsupported_media_type", 415, false, "The media type of the body is not supported", "Send `Content-Type: application/json`.";
     Invalid, "invalid", 422, false, "The request is well-formed but not valid", "`field_errors` names the fields and what was expected.";

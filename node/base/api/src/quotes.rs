@@ -87,6 +87,8 @@ pub enum RecurringKind {
     Replicas,
     /// A machine while it runs.
     Machine,
+    /// A volume and its automatic snapshots.
+    Volume,
     /// The datasets that a task writes. Their rent depends on their size, so it has no amount.
     Datasets,
 }

@@ -56,6 +56,11 @@ pub struct ReportQuery {
     /// For usage and cost: what this region bought (the default), or provided.
     #[param(inline)]
     pub side: Option<crate::billing::ReceiptSide>,
+    /// Leaves out this region: as the buyer on the provider's side, and otherwise as the provider.
+    pub except_region: Option<String>,
+    /// For cost: keeps so many groups of each currency, those with the largest amounts over all periods. The others are
+    /// added up in rows whose `group` is empty.
+    pub top: Option<usize>,
     /// Items in the page, 1 to 1000. Default 50.
     #[param(minimum = 1, maximum = 1000, default = 50)]
     pub limit: Option<usize>,

@@ -20,6 +20,7 @@ pub mod handler;
 pub mod idempotency;
 mod json_limits;
 pub mod middleware;
+pub mod precondition;
 pub mod refusals;
 pub mod server;
 pub mod state;

@@ -5,12 +5,11 @@ use crate::output::{Column, Kind, age, column, wide};
 use crate::task::spread::{Spread, has_requested_chips};
 use crate::{Context, dict, pool};
 use clap::Args;
-use consensus_core::negotiation::{ClassPrice, default_size};
+use consensus_core::negotiation::default_size;
 use cpi::dictionary::Dictionary;
-use cpi::resource::{PriceList, Quantity};
 use cpi::task::ChipRequest;
-use node_api::pools::{ClassView, PoolView, QuantityView};
-use node_api::prices::{ClassPriceView, PricedPool};
+use node_api::pools::{ClassView, PoolView};
+use node_api::prices::PricedPool;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -97,21 +96,20 @@ fn rows(pools: &[PricedPool], dictionary: &Dictionary, request: Option<&ChipRequ
     let classes: Vec<_> = classes.filter(|(_, class)| suits(class)).collect();
     let mut rows = Vec::new();
     for &(priced, class) in &classes {
-        let (pool, prices, milli) = (&priced.pool, priced.price_of(&class.name), milli_of(class));
+        let (pool, milli) = (&priced.pool, milli_of(class));
         let (code, each) = (class.chip_model.as_deref().unwrap_or_default(), &class.per_server);
         let peers = classes.iter().filter(|(_, other)| request.is_some() || other.chip_model == class.chip_model);
-        let size = default_size(peers.map(|(_, other)| server_of(other)), milli);
+        let size = default_size(peers.map(|(_, other)| other.per_server.into()), milli);
         let chip = dictionary.chips.get(code);
         let (name, memory) = chip.map_or((code, None), |chip| (chip.code.name.as_str(), chip.memory_bytes));
-        let micro = class_price(&prices).hour_micro(&server_of(class), &size);
-        let by_chip = prices.server_hour_micro.saturating_mul(1000).div_ceil(each.chip_milli);
+        let micro = priced.hour_micro(class, &size);
         let row = json!({
             "model": name, "code": code, "region": pool.region, "pool": pool.name, "class": class.name,
             "memory_bytes": memory, "memory": memory.map(gigabytes),
             "free_milli": class.free.chip_milli, "total_milli": class.total.chip_milli, "per_server_milli": each.chip_milli,
             "start": start(pool, class, milli), "hour_micro": micro, "currency": pool.currency,
             "price": format!("{} {}", pool::price(micro.div_ceil(10_000).saturating_mul(10_000)), pool.currency),
-            "chip_price": pool::price(prices.chip_hour_micro.saturating_add(by_chip)),
+            "chip_price": pool::price(priced.unit_micro(class)),
         });
         rows.push(((name, &pool.currency, micro), row));
     }
@@ -122,20 +120,6 @@ fn rows(pools: &[PricedPool], dictionary: &Dictionary, request: Option<&ChipRequ
 /// Vendors write GB for both binary and decimal sizes.
 fn gigabytes(bytes: u64) -> String {
     format!("{} GB", if bytes.is_multiple_of(1 << 30) { bytes >> 30 } else { bytes / 1_000_000_000 })
-}
-
-fn server_of(class: &ClassView) -> Quantity {
-    let QuantityView { cpu_milli, memory_bytes, storage_bytes, chip_milli } = class.per_server;
-    Quantity { cpu_milli, memory_bytes, storage_bytes, chip_milli }
-}
-
-fn class_price(view: &ClassPriceView) -> ClassPrice {
-    let ClassPriceView { cpu_core_hour_micro, memory_gib_hour_micro, chip_hour_micro, .. } = *view;
-    let units = PriceList { currency: String::new(), cpu_core_hour_micro, memory_gib_hour_micro, chip_hour_micro };
-    let mut price = ClassPrice::from(&units);
-    price.server_hour_micro = view.server_hour_micro;
-    price.storage_tib_hour_micro = view.storage_tib_hour_micro;
-    price
 }
 
 fn start(pool: &PoolView, class: &ClassView, milli: u64) -> String {
@@ -178,6 +162,16 @@ mod tests {
     }
 
     #[test]
+    fn the_price_of_a_whole_server_is_divided_among_its_chips() {
+        let mut priced = PricedPool::from(crate::tests::complete::<PoolView>(json!({
+            "chip_hour_micro": 1, "classes": [{ "name": "whole", "per_server": { "chip_milli": 8000 } }],
+        })));
+        priced.class_prices.entry("whole".to_owned()).or_default().server_hour_micro = 616_000_000;
+
+        assert_eq!(priced.unit_micro(&priced.pool.classes[0]), 77_000_000);
+    }
+
+    #[test]
     fn the_price_is_for_the_amounts_that_a_task_gets_by_default() {
         let pool = |cores: u64| -> PoolView {
             crate::tests::complete(json!({
@@ -188,7 +182,15 @@ mod tests {
             }))
         };
         // The smaller server has 12.5 cores for each chip, so a task gets 12 on either.
-        let rows = rows(&[pool(100), pool(128)].map(PricedPool::from), &Dictionary::latest(), None).unwrap();
+        let mut pools = [pool(100), pool(128)].map(PricedPool::from);
+        let rows = rows(&pools, &Dictionary::latest(), None).unwrap();
         assert_eq!(rows.iter().map(|row| text_at(row, "price")).collect::<Vec<_>>(), ["21.20 CNY"; 2]);
+
+        // The node lists the same figures.
+        PricedPool::add_hourly_prices(&mut pools);
+        for priced in pools {
+            assert_eq!(Vec::from_iter(priced.default_hour_micro.into_values()), [21_200_000]);
+            assert_eq!(Vec::from_iter(priced.unit_hour_micro.into_values()), [20_000_000]);
+        }
     }
 }

@@ -195,21 +195,19 @@ pub async fn run(command: ServiceCommand, context: &Context) -> Result<Exit, Cli
             let (client, mut range) = (context.client()?, ScaleService::default());
             (range.min_replicas, range.max_replicas) = replicas;
 
-            let query = vec![("replicas", Some(range.max_replicas.to_string()))];
-            crate::spending::announce_for(&client, &context.output, &path(&name, ""), query).await;
-            let service = client.post_as(&path(&name, "/scale"), &range).await?;
+            let service = change_quoted(context, &client, &path(&name, "/scale"), &range).await?;
             follow(context, &client, service, wait).await?;
         }
         ServiceCommand::Rollback { name, to, wait } => {
             let (client, mut rollback) = (context.client()?, RollbackService::default());
             rollback.version = to;
-            let service = client.post_as(&path(&name, "/rollback"), &rollback).await?;
+            let service = change_quoted(context, &client, &path(&name, "/rollback"), &rollback).await?;
             follow(context, &client, service, wait).await?;
         }
         ServiceCommand::Restart { name, wait } => {
             let client = context.client()?;
             let current = json!({ "version": get(&client, &name).await?.version });
-            let service = client.post_as(&path(&name, "/restart"), &current).await?;
+            let service = change_quoted(context, &client, &path(&name, "/restart"), &current).await?;
             follow(context, &client, service, wait).await?;
         }
         ServiceCommand::Down { name, wait, yes } => down(context, &name, wait, yes).await?,
@@ -217,6 +215,18 @@ pub async fn run(command: ServiceCommand, context: &Context) -> Result<Exit, Cli
         ServiceCommand::Usage(arguments) => return service_key::usage(arguments, context).await,
     }
     Ok(Exit::Ok)
+}
+
+/// Shows what a service costs after the change at `route`, and makes the change at no higher price.
+async fn change_quoted(
+    context: &Context,
+    client: &Client,
+    route: &str,
+    change: &impl serde::Serialize,
+) -> Result<Reply<ServiceView>, CliError> {
+    let route =
+        crate::spending::announce_and_hold(client, &context.output, (&format!("{route}:quote"), route), change).await?;
+    client.post_as(&route, change).await
 }
 
 async fn up(context: &Context, arguments: UpArgs) -> Result<(), CliError> {

@@ -11,9 +11,8 @@ use crate::task::volume_copy::CopyArgs;
 use crate::{Client, Context, ListArgs, confirm, spending};
 use clap::Subcommand;
 use cpi::units::ByteSize;
-use node_api::spending::CostEstimate;
 use node_api::volume_snapshots::VolumeProtection;
-use node_api::volumes::{NewVolume, VolumeQuotaChange, VolumeSize, VolumeView};
+use node_api::volumes::{NewVolume, VolumeQuotaChange, VolumeSize};
 use reqwest::Method;
 use serde_json::Value;
 
@@ -166,14 +165,15 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
         VolumeCommand::Create { name, size, keeper, pool, host, dry_run } => {
             let mut new = NewVolume::new(name, size);
             (new.region, new.pool, new.host) = (keeper, pool, host);
-            if dry_run {
+            let route = if dry_run {
                 spending::preview(&client, &context.output, "volumes", &new).await;
+                "/v1/volumes?dry_run=true".to_owned()
             } else {
-                spending::announce(&client, &context.output, "volumes", &new).await;
-            }
+                spending::announce_and_hold(&client, &context.output, ("/v1/volumes:quote", "/v1/volumes"), &new)
+                    .await?
+            };
 
-            let query = vec![("dry_run", dry_run.then(|| "true".to_owned()))];
-            let volume = client.call(Method::POST, "/v1/volumes", Extra { query, ..Extra::json(&new) }).await?;
+            let volume = client.call(Method::POST, &route, Extra::json(&new)).await?;
             let protection = serde_json::from_value::<VolumeProtection>(volume["protection"].clone());
             show(context, volume, if dry_run { QUOTE_COLUMNS } else { COLUMNS }, "name")?;
             if let Ok(protection) = protection {
@@ -195,12 +195,12 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
         }
         VolumeCommand::Get { name } => show(context, client.get(&path(&name), Vec::new()).await?, COLUMNS, "name")?,
         VolumeCommand::Resize { name, size } => {
-            if let Ok(known) = client.get_as::<VolumeView>(&path(&name), Vec::new()).await {
-                costs_at_size(&known, size).iter().for_each(|cost| spending::announce_cost(&context.output, cost));
-            }
+            let size = VolumeSize { size_bytes: size };
+            let route = path(&name);
+            let routes = (&*format!("{route}/resize:quote"), &*route);
+            let route = spending::announce_and_hold(&client, &context.output, routes, &size).await?;
 
-            let volume =
-                client.call(Method::PATCH, &path(&name), Extra::json(&VolumeSize { size_bytes: size })).await?;
+            let volume = client.call(Method::PATCH, &route, Extra::json(&size)).await?;
             show(context, volume, COLUMNS, "name")?;
         }
         VolumeCommand::Snapshot(command) => return command.run(context).await,
@@ -217,13 +217,6 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
         }
     }
     Ok(Exit::Ok)
-}
-
-/// At the present prices per byte of the volume and its automatic snapshots.
-fn costs_at_size(volume: &VolumeView, size_bytes: u64) -> Vec<CostEstimate> {
-    let rent = CostEstimate::hourly(&volume.currency, volume.price_hour_micro);
-    let of_snapshots = volume.protection.iter().flat_map(|protection| &protection.costs);
-    CostEstimate::sum(of_snapshots.chain([&rent]).map(|cost| cost.scaled(size_bytes, volume.size_bytes)))
 }
 
 async fn quota(

@@ -10,13 +10,17 @@ use node_api::problem::{ApiError, Code};
 use node_api::reports::{Group, Interval, PeriodView, ReportQuery};
 use node_http::caller::Caller;
 use smol_str::SmolStr;
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 /// Maximum number of rows of a report, over all its pages.
 const ROWS_MAX: usize = 100_000;
 
 type Label = fn(&Labels) -> &SmolStr;
+
+/// By period and the values of the dimensions. In the report of cost, the currency follows those.
+type Groups = BTreeMap<(u64, Vec<SmolStr>), Sums>;
 
 const DIMENSIONS: [(&str, Label); 11] = [
     ("region", |labels| &labels.region),
@@ -58,6 +62,8 @@ pub(crate) struct Selection {
     is_total: bool,
     by: Vec<(&'static str, Label)>,
     filters: Vec<(Label, String)>,
+    excluded: Option<(Label, String)>,
+    top: Option<usize>,
     /// Set if the caller may see only the projects in which it has this permission.
     limited_to: Option<(Caller, Permission)>,
     page: PageRequest,
@@ -129,6 +135,14 @@ impl Selection {
         if let (Some(permission), Some(project)) = (permission, project) {
             caller.require(permission, Some(project))?;
         }
+        if query.top.is_some() && report != Report::Cost {
+            return Err(ApiError::parameter("top", "only the report of cost ranks its groups"));
+        }
+
+        let other_party = if query.side == Some(ReceiptSide::Provider) { "buyer" } else { "region" };
+        let (_, other_party) = dimension("except_region", other_party)?;
+        let excluded = query.except_region.clone().map(|region| (other_party, region));
+
         let interval = query.interval.unwrap_or_default();
         let list = format!("{report:?} {:?}", ReportQuery { limit: None, page_token: None, ..query.clone() });
         Ok(Self {
@@ -139,6 +153,8 @@ impl Selection {
             is_total: query.total.unwrap_or_default(),
             by,
             filters,
+            excluded,
+            top: query.top,
             limited_to: permission.filter(|needed| !caller.rights().region.has(*needed)).map(|needed| (caller, needed)),
             page: PageRequest::new(query.limit, query.page_token.as_deref(), &list)?,
         })
@@ -147,9 +163,10 @@ impl Selection {
     /// Reads one page, sorted by period and then by group. Blocking.
     pub fn read(&self, rollups: &Rollups) -> Result<Page<Row>, ApiError> {
         let merged = |period| if self.is_total { 0 } else { period };
-        let mut groups: BTreeMap<(u64, Vec<SmolStr>), Sums> = BTreeMap::new();
+        let mut groups = Groups::new();
         let group = |period, labels: Labels, sums: Sums| {
             if self.filters.iter().all(|(label, value)| label(&labels) == value)
+                && self.excluded.as_ref().is_none_or(|(label, value)| label(&labels) != value)
                 && self.limited_to.as_ref().is_none_or(|(caller, needed)| caller.may(*needed, &labels.project))
             {
                 let currency = (self.report == Report::Cost).then(|| labels.currency.clone());
@@ -167,6 +184,10 @@ impl Selection {
             let message = format!("the report has more than {ROWS_MAX} rows; choose fewer periods or dimensions");
             return Err(ApiError::parameter("by", message));
         }
+        if let Some(top) = self.top {
+            groups = keep_largest(groups, top);
+        }
+
         let mut sampled: BTreeMap<u64, i128> = BTreeMap::new();
         if self.report == Report::Capacity {
             let add = |period, _, sums: Sums| {
@@ -178,7 +199,7 @@ impl Selection {
         let Page { items, next_page_token, total } = self
             .page
             .cut(groups.into_iter().collect(), |((period, values), _)| format!("{period:020}{}", values.join("\0")));
-        let row = |((period, values), mut sums): ((u64, Vec<SmolStr>), Sums)| {
+        let row = |((period, mut values), mut sums): ((u64, Vec<SmolStr>), Sums)| {
             sums.add(Figure::SampledMs, sampled.get(&period).copied().unwrap_or_default());
             let period = if self.is_total {
                 let range = rollups.calendar.view(self.interval, *self.periods.start(), *self.periods.end());
@@ -186,12 +207,35 @@ impl Selection {
             } else {
                 rollups.calendar.view(self.interval, period, period)
             };
-            let mut values = values.into_iter().map(String::from);
-            let group = self.by.iter().map(|(name, _)| (*name).to_owned()).zip(values.by_ref()).collect();
-            Row { period, group, currency: values.next().unwrap_or_default(), sums }
+            let currency = values.pop_if(|_| self.report == Report::Cost).map(String::from).unwrap_or_default();
+            let values = values.into_iter().map(String::from);
+            let group = self.by.iter().map(|(name, _)| (*name).to_owned()).zip(values).collect();
+            Row { period, group, currency, sums }
         };
         Ok(Page { items: items.into_iter().map(row).collect(), next_page_token, total })
     }
+}
+
+/// Merges all but the `top` groups of each currency into one that has only the currency.
+fn keep_largest(groups: Groups, top: usize) -> Groups {
+    let mut totals = BTreeMap::<&[SmolStr], i128>::new();
+    for ((_, values), sums) in &groups {
+        let total = totals.entry(values.as_slice()).or_default();
+        *total = total.saturating_add(sums.get(Figure::Amount));
+    }
+
+    let mut ranked: Vec<_> = totals.into_iter().collect();
+    ranked.sort_by_key(|&(values, total)| (values.last(), Reverse(total)));
+    let currencies = ranked.chunk_by(|a, b| a.0.last() == b.0.last());
+    let kept: BTreeSet<&[SmolStr]> = currencies.flat_map(|ranked| ranked.iter().take(top)).map(|it| it.0).collect();
+
+    let mut merged = Groups::new();
+    for ((period, values), sums) in &groups {
+        let is_kept = kept.contains(values.as_slice());
+        let values = if is_kept { values.clone() } else { values.last().cloned().into_iter().collect() };
+        merged.entry((*period, values)).or_default().merge(sums);
+    }
+    merged
 }
 
 /// The first and the last period of a report.

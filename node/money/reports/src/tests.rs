@@ -187,3 +187,29 @@ fn cost_by_user_has_the_same_total_even_if_some_users_are_unknown() {
     assert_eq!(cost("user"), [(String::new(), 12), ("ada".into(), 17), ("bob".into(), 2)]);
     assert_eq!(cost(""), [(String::new(), 31)]);
 }
+
+#[test]
+fn cost_leaves_out_a_region_and_merges_the_smaller_groups_of_each_currency() {
+    let folder = tempfile::tempdir().unwrap();
+    let rollups = open(&folder);
+    let mut additions = Additions::default();
+    for (region, currency, micro) in [("a", "CNY", 2), ("b", "CNY", 8), ("c", "CNY", 4), ("c", "EUR", 1)] {
+        let labels = Labels { region: region.into(), currency: currency.into(), ..Labels::default() };
+        additions.at(Series::Bought, ms("2026-02-05T00:00:00Z"), labels).add(Figure::Amount, micro);
+    }
+    rollups.add(additions, RecordBatch::default()).unwrap();
+
+    let cost = |query: ReportQuery| {
+        let selection =
+            Selection::new(Report::Cost, query, Caller::operator(), &rollups, ms("2026-02-20T00:00:00Z") / 1000);
+        let rows = selection.unwrap().read(&rollups).unwrap().items.into_iter().map(rows::cost);
+        let lines = rows.map(|row| {
+            format!("{}:{} {}", row.group.into_values().collect::<String>(), row.amount_micro, row.currency)
+        });
+        lines.collect::<Vec<_>>()
+    };
+    assert_eq!(cost(ReportQuery { except_region: Some("b".into()), ..ReportQuery::default() }), [":6 CNY", ":1 EUR"]);
+
+    let largest = ReportQuery { by: Some("region".into()), top: Some(1), ..ReportQuery::default() };
+    assert_eq!(cost(largest), [":6 CNY", "b:8 CNY", "c:1 EUR"]);
+}

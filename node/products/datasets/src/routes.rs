@@ -17,6 +17,7 @@ use node_api::datasets::{DatasetCacheSettings, DatasetCacheView, DatasetView, Ne
 use node_api::page::{Page, PageRequest};
 use node_api::places::{Declassification, Restrictions};
 use node_api::problem::{ApiError, Code, FieldError};
+use node_api::quotes::{QuoteView, QuotedAction};
 use node_api::spending::EstimateView;
 use node_api::storage::PurgeView;
 use node_artifacts::names::{REQUEST_WAIT, prove_sha256};
@@ -27,11 +28,12 @@ use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use node_runs::backends::Backends;
 use node_tasks::places::{authorize_lifting, remaining};
+use node_tasks::routes::QuoteQuery;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
-use utoipa::IntoParams;
+use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 
 /// The most entries in a list of pools.
@@ -49,6 +51,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         delete => AnyProject(Cancel),
         fetch => AnyProject(Outputs),
         copy => AnyProject(Submit),
+        quote_copy => AnyProject(Submit),
         estimate => AnyProject(View),
         copies::quote_upload => AnyProject(Submit),
         copies::quote_copies => AnyProject(View),
@@ -533,21 +536,73 @@ async fn fetch(
 /// Stores a copy of a version in a region, until it is deleted. The version's `copying` shows the progress.
 #[utoipa::path(put, path = "/v1/datasets/{dataset}/copies/{region}", tag = "datasets",
     params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version"),
-        ("region" = String, Path, description = "The region's name, such as `dalian`")),
+        ("region" = String, Path, description = "The region's name, such as `dalian`"), QuoteQuery),
     responses((status = 202, description = "Ordered", body = DatasetView)))]
 async fn copy(
     State(state): State<AppState>,
     datasets: Served,
     creator: Creator,
     Path((dataset, region)): Path<(String, String)>,
+    Query(query): Query<QuoteQuery>,
 ) -> Result<(StatusCode, Json<DatasetView>), ApiError> {
-    let (project, datasets) = (creator.owner(&state, Permission::Submit)?.project, datasets?.0);
-    let (entry, member) = (datasets.entry(project, &dataset).await?, datasets.member(&region)?);
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let datasets = datasets?.0;
+    let (entry, member) = (datasets.entry(owner.project, &dataset).await?, datasets.member(&region)?);
     if !datasets.parts.members.load().contains_key(&member) {
         return Err(ApiError::not_found(format!("region {region:?}")));
     }
+    if let Some(terms) = query.terms(copy_action(&owner, &dataset, &region))? {
+        terms.check_ceiling(&estimate_copy(&datasets, &owner, &entry, member).await?)?;
+    }
+
     datasets.place_order(&entry, member, None, Some(creator.caller.user())).await?;
     Ok((StatusCode::ACCEPTED, Json(datasets.view(&entry)?)))
+}
+
+fn copy_action(owner: &Owner<'_>, dataset: &str, region: &str) -> QuotedAction {
+    QuotedAction::new(owner, "copy-dataset", &(dataset, region))
+}
+
+async fn estimate_copy(
+    datasets: &Arc<Datasets>,
+    owner: &Owner<'_>,
+    entry: &Entry,
+    member: MemberId,
+) -> Result<EstimateView, ApiError> {
+    datasets.check_admits(&reference(&entry.0), &entry.1, member)?;
+    if member != datasets.me {
+        datasets.policy(owner.project)?.check_storage(member)?;
+    }
+
+    let spend = datasets.price_copy(entry, member, Some(owner.user)).await?;
+    Ok(datasets.parts.negotiation.estimate(&spend).await)
+}
+
+/// Where a copy would be stored.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct DatasetCopyTarget {
+    /// The region's name, such as `dalian`.
+    region: String,
+}
+
+/// Quotes a copy of a version in a region: its transfer, and its rent for each day.
+#[utoipa::path(post, path = "/v1/datasets/{dataset}/copy:quote", tag = "quotes", request_body = DatasetCopyTarget,
+    params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version")),
+    responses((status = 200, description = "The quote", body = QuoteView)))]
+async fn quote_copy(
+    State(state): State<AppState>,
+    datasets: Served,
+    creator: Creator,
+    Path(dataset): Path<String>,
+    Json(DatasetCopyTarget { region }): Json<DatasetCopyTarget>,
+) -> Result<Json<QuoteView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let datasets = datasets?.0;
+    let entry = datasets.entry(owner.project, &dataset).await?;
+
+    let estimate = estimate_copy(&datasets, &owner, &entry, datasets.member(&region)?).await?;
+    Ok(Json(QuoteView::new(copy_action(&owner, &dataset, &region), estimate, None, Vec::new())))
 }
 
 /// The target of a copy.
@@ -575,13 +630,7 @@ async fn estimate(
     let entry = datasets.entry(owner.project, &name).await?;
 
     let member = query.region.map_or(Ok(datasets.me), |region| datasets.member(&region))?;
-    datasets.check_admits(&reference(&entry.0), &entry.1, member)?;
-    if member != datasets.me {
-        datasets.policy(owner.project)?.check_storage(member)?;
-    }
-
-    let spend = datasets.price_copy(&entry, member, Some(owner.user)).await?;
-    Ok(Json(datasets.parts.negotiation.estimate(&spend).await))
+    estimate_copy(&datasets, &owner, &entry, member).await.map(Json)
 }
 
 /// Deletes a version's copy in one region, or stops making it. The last copy cannot be deleted.

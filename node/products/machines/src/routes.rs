@@ -13,7 +13,7 @@ use node_api::access::{Owner, Permission};
 use node_api::machines::{MachineSize, MachineState, MachineTerms, MachineTermsChange, NewMachine, RentedMachine};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code};
-use node_api::quotes::{QuoteView, QuotedAction};
+use node_api::quotes::{QuoteTerms, QuoteView, QuotedAction};
 use node_http::audited;
 use node_http::authenticate::{require_csrf_token, until_revoked};
 use node_http::caller::Creator;
@@ -33,8 +33,10 @@ pub fn router() -> OpenApiRouter<AppState> {
         quote_machine => AnyProject(Machines),
         get => AnyProject(Machines),
         resize => AnyProject(Machines),
+        quote_machine_resize => AnyProject(Machines),
         delete => AnyProject(Machines),
         start => AnyProject(Machines),
+        quote_machine_start => AnyProject(Machines),
         stop => AnyProject(Machines),
         restart => AnyProject(Machines),
         stream => AnyProject(Machines),
@@ -84,19 +86,7 @@ struct HostedQuery {
     page_token: Option<String>,
 }
 
-/// Options for creating a machine.
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-#[serde(deny_unknown_fields)]
-struct CreateQuery {
-    /// Only returns the machine as it would be, with its price.
-    #[serde(default)]
-    dry_run: bool,
-    /// The `id` of this request's quote. The request is refused with `plan_changed` if it would cost more.
-    quote: Option<String>,
-}
-
-/// Options for resizing a machine.
+/// Options for creating or resizing a machine.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
@@ -104,6 +94,8 @@ struct OrderQuery {
     /// Only returns the machine as it would be, with its price.
     #[serde(default)]
     dry_run: bool,
+    /// The `id` of this request's quote. The request is refused with `plan_changed` if it would cost more.
+    quote: Option<String>,
 }
 
 /// What a stream connects to.
@@ -159,7 +151,7 @@ async fn quote_machine(
 }
 
 /// Rents the best machine that any region offers. It is charged from when it is ready until it is deleted.
-#[utoipa::path(post, path = "/v1/machines", tag = "machines", request_body = NewMachine, params(CreateQuery),
+#[utoipa::path(post, path = "/v1/machines", tag = "machines", request_body = NewMachine, params(OrderQuery),
     responses(
         (status = 201, description = "Ordered", body = RentedMachine),
         (status = 200, description = "The result of a dry run", body = RentedMachine)))]
@@ -167,7 +159,7 @@ async fn create(
     State(state): State<AppState>,
     machines: AfterBody,
     creator: Creator,
-    Query(query): Query<CreateQuery>,
+    Query(query): Query<OrderQuery>,
     Json(new): Json<NewMachine>,
 ) -> Result<(StatusCode, Json<RentedMachine>), ApiError> {
     let owner = creator.owner(&state, Permission::Machines)?;
@@ -208,7 +200,27 @@ async fn resize(
     Json(size): Json<MachineSize>,
 ) -> Result<Json<RentedMachine>, ApiError> {
     let owner = creator.owner(&state, Permission::Machines)?;
-    Ok(Json(machines?.0.resize(&owner, &name, &size, query.dry_run).await?))
+    let terms = QuoteQuery { quote: query.quote }.terms(resize_action(&owner, &name, &size))?;
+    Ok(Json(machines?.0.resize(&owner, &name, &size, terms.as_ref(), query.dry_run).await?))
+}
+
+fn resize_action(owner: &Owner<'_>, name: &str, size: &MachineSize) -> QuotedAction {
+    QuotedAction::new(owner, "resize-machine", &(name, size))
+}
+
+/// Quotes a machine at another size.
+#[utoipa::path(post, path = "/v1/machines/{machine}/resize:quote", tag = "quotes", request_body = MachineSize,
+    params(("machine" = String, Path, description = "The machine's name or id")),
+    responses((status = 200, description = "The quote", body = QuoteView)))]
+async fn quote_machine_resize(
+    State(state): State<AppState>,
+    machines: AfterBody,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(size): Json<MachineSize>,
+) -> Result<Json<QuoteView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Machines)?;
+    Ok(Json(machines?.0.quote_resize(resize_action(&owner, &name, &size), &owner, &name, &size).await?))
 }
 
 /// Deletes a machine and its disk. Its rent ends at once.
@@ -231,23 +243,45 @@ async fn power(
     creator: &Creator,
     name: &str,
     action: Action,
+    terms: Option<QuoteTerms>,
 ) -> Result<Json<RentedMachine>, ApiError> {
     let project = creator.owner(state, Permission::Machines)?.project;
-    Ok(Json(machines?.0.power(project, name, action).await?))
+    Ok(Json(machines?.0.power(project, name, action, terms.as_ref()).await?))
+}
+
+fn start_action(owner: &Owner<'_>, name: &str) -> QuotedAction {
+    QuotedAction::new(owner, "start-machine", &name)
+}
+
+/// Quotes a machine while it runs.
+#[utoipa::path(post, path = "/v1/machines/{machine}/start:quote", tag = "quotes", request_body = NoFields,
+    params(("machine" = String, Path, description = "The machine's name or id")),
+    responses((status = 200, description = "The quote", body = QuoteView)))]
+async fn quote_machine_start(
+    State(state): State<AppState>,
+    machines: AfterBody,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(NoFields {}): Json<NoFields>,
+) -> Result<Json<QuoteView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Machines)?;
+    Ok(Json(machines?.0.quote_start(start_action(&owner, &name), owner.project, &name).await?))
 }
 
 /// Switches a machine on.
 #[utoipa::path(post, path = "/v1/machines/{machine}/start", tag = "machines", request_body = NoFields,
-    params(("machine" = String, Path, description = "The machine's name or id")),
+    params(("machine" = String, Path, description = "The machine's name or id"), QuoteQuery),
     responses((status = 200, description = "The machine", body = RentedMachine)))]
 async fn start(
     State(state): State<AppState>,
     machines: AfterBody,
     creator: Creator,
     Path(name): Path<String>,
+    Query(query): Query<QuoteQuery>,
     Json(NoFields {}): Json<NoFields>,
 ) -> Result<Json<RentedMachine>, ApiError> {
-    power(&state, machines, &creator, &name, Action::Start).await
+    let terms = query.terms(start_action(&creator.owner(&state, Permission::Machines)?, &name))?;
+    power(&state, machines, &creator, &name, Action::Start, terms).await
 }
 
 /// Switches a machine off. It keeps its disk, and costs `stopped_hour_micro`.
@@ -261,7 +295,7 @@ async fn stop(
     Path(name): Path<String>,
     Json(NoFields {}): Json<NoFields>,
 ) -> Result<Json<RentedMachine>, ApiError> {
-    power(&state, machines, &creator, &name, Action::Stop).await
+    power(&state, machines, &creator, &name, Action::Stop, None).await
 }
 
 /// Switches a machine off and on.
@@ -275,7 +309,7 @@ async fn restart(
     Path(name): Path<String>,
     Json(NoFields {}): Json<NoFields>,
 ) -> Result<Json<RentedMachine>, ApiError> {
-    power(&state, machines, &creator, &name, Action::Restart).await
+    power(&state, machines, &creator, &name, Action::Restart, None).await
 }
 
 fn not_connected(name: &str, error: AttachError) -> ApiError {

@@ -1,8 +1,10 @@
 //! `/v1/services`: the services of the project that `X-Project` names.
 
+mod quotes;
+
 use crate::Services;
 use crate::controller::Controller;
-use crate::service::{Key, absent, check_up};
+use crate::service::{Key, absent, check_up, name_of};
 use axum::extract::State;
 use axum::http::StatusCode;
 use cpi::task::TaskDocument;
@@ -18,9 +20,11 @@ use node_api::tasks::DocumentText;
 use node_api::time::now_ms;
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
+use node_http::precondition::Precondition;
 use node_http::state::AppState;
 use node_secrets::Secrets;
 use node_tasks::routes::{DocumentBody, QuoteQuery, check_inputs};
+use quotes::Change;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -38,6 +42,9 @@ pub fn router() -> OpenApiRouter<AppState> {
         down => AnyProject(Cancel),
         service => AnyProject(Submit),
         quote_service => AnyProject(Submit),
+        quotes::quote_service_scale => AnyProject(Submit),
+        quotes::quote_service_rollback => AnyProject(Submit),
+        quotes::quote_service_restart => AnyProject(Submit),
         estimate => AnyProject(View),
     ]
 }
@@ -98,15 +105,14 @@ async fn quote_service(
 
 /// Creates or updates a service from a task document with a `service` block, in JSON or YAML.
 #[utoipa::path(put, path = "/v1/services/{service}", tag = "services", request_body = Object,
-    params(("service" = String, Path, description = "The service's name, as in the document"), QuoteQuery),
+    params(("service" = String, Path, description = "The service's name, as in the document"), QuoteQuery, Precondition),
     responses((status = 200, description = "Stored; its replicas follow", body = ServiceView)))]
 async fn put(
     State(state): State<AppState>,
-    services: Result<Service<Services>, ApiError>,
-    secrets: Result<Service<Secrets>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
     Query(query): Query<QuoteQuery>,
+    precondition: Precondition,
     body: DocumentBody,
 ) -> Result<Json<ServiceView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
@@ -116,8 +122,13 @@ async fn put(
         return Err(ApiError::field(FieldError::new("name", "expected the name that the request's path has")));
     }
     check_inputs(&state, &creator.caller, &task).await?;
-    let (Service(services), key) = (services?, (owner.project.to_owned(), name));
-    let Service(secrets) = secrets?;
+    let services = state.service::<Services>()?;
+    let secrets = state.service::<Secrets>()?;
+    let key = (owner.project.to_owned(), name);
+
+    // The write checks again. This keeps a creation that cannot succeed from asking for an approval.
+    let exists = services.all.lock().await.contains_key(&key);
+    precondition.check(exists, || name_of(&key))?;
 
     // Replicas come and go, so only the ceiling binds them.
     if let Some(terms) = query.terms(action_of(&owner, &task, &spec))? {
@@ -125,8 +136,8 @@ async fn put(
     }
 
     let promotions = services.tasks.begin_promotions(owner, &task).await;
-    let stored = match services.candidate(&secrets, owner, task, spec).await {
-        Ok(candidate) => services.put(&owner, &key, candidate).await,
+    let stored = match services.candidate(secrets, owner, task, spec).await {
+        Ok(candidate) => services.put(&owner, &key, candidate, precondition).await,
         Err(refusal) => Err(refusal),
     };
 
@@ -151,23 +162,30 @@ async fn get(
     Ok(Json(services.get(&key).await?))
 }
 
+fn check_range(range: &ScaleService) -> Result<(), ApiError> {
+    if range.min_replicas > range.max_replicas || range.max_replicas > REPLICAS_MAX {
+        let message = format!("expected at least `min_replicas`, and at most {REPLICAS_MAX}");
+        return Err(ApiError::field(FieldError::new("max_replicas", message)));
+    }
+    Ok(())
+}
+
 /// Sets the range of a service's replicas, until its next update.
 #[utoipa::path(post, path = "/v1/services/{service}/scale", tag = "services", request_body = ScaleService,
-    params(("service" = String, Path, description = "The service's name")),
+    params(("service" = String, Path, description = "The service's name"), QuoteQuery),
     responses((status = 200, description = "The service", body = ServiceView)))]
 async fn scale(
     State(state): State<AppState>,
     services: Result<Service<Services>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
+    Query(query): Query<QuoteQuery>,
     Json(range): Json<ScaleService>,
 ) -> Result<Json<ServiceView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
     let key = (owner.project.to_owned(), name);
-    if range.min_replicas > range.max_replicas || range.max_replicas > REPLICAS_MAX {
-        let message = format!("expected at least `min_replicas`, and at most {REPLICAS_MAX}");
-        return Err(ApiError::field(FieldError::new("max_replicas", message)));
-    }
+    check_range(&range)?;
+
     let change = |controller: &mut Controller| -> Result<(), ApiError> {
         check_up(&key, controller)?;
         if controller.state().is_expired && range.max_replicas > 0 {
@@ -179,6 +197,7 @@ async fn scale(
         Ok(())
     };
     let Service(services) = services?;
+    Change::Scale(&range).check(&query, &services, &owner, &key.1).await?;
 
     let mut approval = services.reserve_change(&owner, &key, None, Some(range.max_replicas)).await?;
     let view = services.change(&key, change).await?;
@@ -188,18 +207,20 @@ async fn scale(
 
 /// Returns a service to an earlier version, by a rolling update. Name the version to make the request repeatable.
 #[utoipa::path(post, path = "/v1/services/{service}/rollback", tag = "services", request_body = RollbackService,
-    params(("service" = String, Path, description = "The service's name")),
+    params(("service" = String, Path, description = "The service's name"), QuoteQuery),
     responses((status = 200, description = "The service", body = ServiceView)))]
 async fn rollback(
     State(state): State<AppState>,
     services: Result<Service<Services>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
+    Query(query): Query<QuoteQuery>,
     Json(to): Json<RollbackService>,
 ) -> Result<Json<ServiceView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
     let key = (owner.project.to_owned(), name);
     let Service(services) = services?;
+    Change::Rollback(&to).check(&query, &services, &owner, &key.1).await?;
     let version = to.version.or(services.previous_version(&key).await);
 
     let change = |controller: &mut Controller| -> Result<(), ApiError> {
@@ -232,7 +253,7 @@ struct RestartService {
 
 /// Replaces all replicas by a rolling update, with the current secrets and image. Name the version to make the request repeatable.
 #[utoipa::path(post, path = "/v1/services/{service}/restart", tag = "services", request_body = RestartService,
-    params(("service" = String, Path, description = "The service's name")),
+    params(("service" = String, Path, description = "The service's name"), QuoteQuery),
     responses((status = 200, description = "The service", body = ServiceView)))]
 async fn restart(
     State(state): State<AppState>,
@@ -240,6 +261,7 @@ async fn restart(
     secrets: Result<Service<Secrets>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
+    Query(query): Query<QuoteQuery>,
     Json(RestartService { version }): Json<RestartService>,
 ) -> Result<Json<ServiceView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
@@ -247,6 +269,7 @@ async fn restart(
 
     let Service(services) = services?;
     let Service(secrets) = secrets?;
+    Change::Restart(version).check(&query, &services, &owner, &key.1).await?;
     Ok(Json(services.restart(&secrets, &owner, &key, version).await?))
 }
 

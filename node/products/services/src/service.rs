@@ -177,8 +177,12 @@ pub(crate) fn failed(error: impl std::fmt::Display) -> ApiError {
     ApiError::new(Code::Internal, format!("failed to access the stored services: {error}"))
 }
 
+pub(crate) fn name_of(key: &Key) -> String {
+    format!("service {:?} in project {}", key.1, key.0)
+}
+
 pub(crate) fn absent(key: &Key) -> ApiError {
-    ApiError::not_found(format!("service {:?} in project {}", key.1, key.0))
+    ApiError::not_found(name_of(key))
 }
 
 pub(crate) fn check_up(key: &Key, controller: &Controller) -> Result<(), ApiError> {

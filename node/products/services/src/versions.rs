@@ -1,7 +1,7 @@
 //! `service up` and `service restart`: decides whether the replicas must change, and makes a version if so.
 
 use crate::controller::Controller;
-use crate::service::{Entry, Key, Services, Template, absent, check_up, failed};
+use crate::service::{Entry, Key, Services, Template, absent, check_up, failed, name_of};
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
@@ -10,6 +10,7 @@ use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::services::{ReplicaState, ServiceSpec, ServiceView};
 use node_api::time::{now_ms, timestamp};
+use node_http::precondition::Precondition;
 use node_secrets::Secrets;
 use node_storage::restore;
 use node_tasks::image_tags::look_up_tags;
@@ -155,12 +156,14 @@ impl Services {
         owner: &Owner<'_>,
         key: &Key,
         candidate: Candidate,
+        precondition: Precondition,
     ) -> Result<ServiceView, ApiError> {
         let mut approval = self.reserve(owner, key, &candidate.task, candidate.spec.max_replicas).await?;
         self.tasks.spending().release_holds(owner.user, None).await;
         let mut warnings: Vec<String> = self.warning(owner, key, &candidate).await.into_iter().collect();
 
         let mut all = self.all.lock().await;
+        precondition.check(all.contains_key(key), || name_of(key))?;
         let is_new = match (all.get(key), candidate.restarts) {
             (None, Some(_)) => return Err(absent(key)),
             (None, None) => check_count(&all, &key.0).map(|()| true)?,
@@ -229,6 +232,6 @@ impl Services {
 
         let mut candidate = self.candidate(secrets, *owner, task, spec).await?;
         candidate.restarts = Some(version);
-        self.put(owner, key, candidate).await
+        self.put(owner, key, candidate, Precondition::default()).await
     }
 }

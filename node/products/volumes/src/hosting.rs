@@ -59,7 +59,10 @@ impl Hosting {
 
     pub async fn respond(&self, from: MemberId, request: Request) -> Result<Status, Reason> {
         match request {
-            Request::Check(order) => Ok(self.admit(from, &order).await?.status),
+            Request::Check(order) => match self.find(Some(from), order.id)? {
+                Some(hosted) => self.resized(from, &hosted.status, order.size_bytes).await,
+                None => Ok(self.admit(from, &order).await?.status),
+            },
             Request::Keep(order) => self.keep(from, &order).await,
             Request::Delete(id) => self.delete(Some(from), id).await,
         }

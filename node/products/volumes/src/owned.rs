@@ -90,6 +90,17 @@ fn check_size(size_bytes: u64) -> Result<(), ApiError> {
     if SIZES.contains(&size_bytes) { Ok(()) } else { Err(invalid("size_bytes", "a volume has 1 MiB to 1 PiB")) }
 }
 
+/// The bytes that a volume gains. Fails unless it is ready, or if it would shrink.
+fn growth_to(VolumeView { name, state, .. }: &VolumeView, owned: &Owned, size_bytes: u64) -> Result<u64, ApiError> {
+    if *state != VolumeState::Ready {
+        return Err(ApiError::new(Code::Conflict, format!("volume {name} has the state {}", state.name())));
+    }
+
+    let shrinks =
+        || invalid("size_bytes", format!("volume {name} has {}, and can only grow", ByteSize(owned.wanted_bytes)));
+    size_bytes.checked_sub(owned.wanted_bytes).ok_or_else(shrinks)
+}
+
 /// The hints of reason codes are about tasks.
 fn refused(reason: Reason) -> ApiError {
     let hint = "`causeway volume list` and `causeway volume quota` show the project's volumes and limits.";
@@ -364,6 +375,33 @@ impl Volumes {
         self.resize_for(None, project, name, size_bytes).await
     }
 
+    /// Returns a volume as it is, what growing to `size_bytes` commits, and the status that its region would then give it.
+    pub(crate) async fn price_growth(
+        &self,
+        owner: &Owner<'_>,
+        name: &str,
+        size_bytes: u64,
+    ) -> Result<(VolumeView, Spend, Status), ApiError> {
+        check_size(size_bytes)?;
+        let key = (owner.project.to_owned(), name.to_owned());
+        let (owned, _turn) = self.lock(&key).await?;
+        let view = self.view(&key, &owned);
+        let more = growth_to(&view, &owned, size_bytes)?;
+        let spend = spending::of_growth(&view, Some(owner.user), more);
+        if size_bytes == owned.status.size_bytes {
+            return Ok((view, spend, owned.status));
+        }
+
+        Policy::of(&self.parts.records, &self.parts.members, owner.project)?.check_provider(owned.member)?;
+        self.check_quota(owner.project, more)?;
+
+        let pool = Some(owned.status.pool.clone());
+        let host = owned.status.host.clone();
+        let request = Request::Check(Order { id: owned.id, size_bytes, pool, host, periods: owned.rent.last_number() });
+        let grown = self.call(owned.member, &request).await.map_err(refused)?.map_err(refused)?;
+        Ok((view, spend, grown))
+    }
+
     /// Like [`Self::resize`], at the request of `user`.
     pub(crate) async fn resize_for(
         &self,
@@ -376,15 +414,7 @@ impl Volumes {
         let key = (project.to_owned(), name.to_owned());
         let (mut owned, _turn) = self.lock(&key).await?;
         let view = self.view(&key, &owned);
-        if view.state != VolumeState::Ready {
-            return Err(ApiError::new(Code::Conflict, format!("volume {name} has the state {}", view.state.name())));
-        }
-        let Some(more) = size_bytes.checked_sub(owned.wanted_bytes) else {
-            return Err(invalid(
-                "size_bytes",
-                format!("volume {name} has {}, and can only grow", ByteSize(owned.wanted_bytes)),
-            ));
-        };
+        let more = growth_to(&view, &owned, size_bytes)?;
         let _reservation;
         if more > 0 {
             Policy::of(&self.parts.records, &self.parts.members, project)?.check_provider(owned.member)?;

@@ -18,7 +18,7 @@ pub(crate) const DELETE: Endpoint<(TaskId, u64), Result<Status, Reason>> =
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Request {
-    /// Asks where the volume would be and what it would cost. Changes nothing.
+    /// Asks where a new volume would be, and what a volume would cost at that size. Changes nothing.
     Check(Order),
     /// Creates the volume, grows it, or only checks that it exists.
     Keep(Order),

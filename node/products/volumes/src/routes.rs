@@ -1,6 +1,7 @@
 //! `/v1/volumes`: the volumes of the project that `X-Project` names. `/v1/hosted-volumes` and `/v1/volume-quotas`: the
 //! operator's side.
 
+mod quotes;
 mod restrictions;
 
 use crate::Volumes;
@@ -18,6 +19,7 @@ use node_dependencies::{Kind, Removal, RemovalQuery};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
+use node_tasks::routes::QuoteQuery;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use utoipa::IntoParams;
@@ -31,6 +33,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         volume => AnyProject(Submit),
         get => AnyProject(View),
         resize => AnyProject(Submit),
+        quotes::quote_volume => AnyProject(Submit),
+        quotes::quote_volume_resize => AnyProject(Submit),
         delete => AnyProject(Cancel),
         restrictions::restrictions => AnyProject(View),
         restrictions::declassify => AnyProject(View),
@@ -50,6 +54,8 @@ struct CreateQuery {
     /// Only returns where the volume would be and what it would cost.
     #[serde(default)]
     dry_run: bool,
+    /// The `id` of this request's quote. The request is refused with `plan_changed` if it would cost more.
+    quote: Option<String>,
 }
 
 /// Lists a project's lasting volumes by name.
@@ -85,6 +91,11 @@ async fn create(
     Json(new): Json<NewVolume>,
 ) -> Result<(StatusCode, Json<VolumeView>), ApiError> {
     let (owner, Service(snapshots)) = (creator.owner(&state, Permission::Submit)?, snapshots?);
+    let quote = QuoteQuery { quote: query.quote };
+    if let Some(terms) = quote.terms(quotes::creation(&owner, &new))? {
+        terms.check_ceiling(&quotes::of_creation(&snapshots, &owner, &new).await?.estimate)?;
+    }
+
     if query.dry_run {
         return Ok((StatusCode::OK, Json(snapshots.preview_volume(&owner, &new).await?)));
     }
@@ -107,17 +118,21 @@ async fn get(
 
 /// Grows a volume, which then has its pool's current price.
 #[utoipa::path(patch, path = "/v1/volumes/{volume}", tag = "volumes", request_body = VolumeSize,
-    params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`")),
+    params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`"), QuoteQuery),
     responses((status = 200, description = "The volume", body = VolumeView)))]
 async fn resize(
     State(state): State<AppState>,
     snapshots: Result<Service<Snapshots>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
+    Query(query): Query<QuoteQuery>,
     Json(size): Json<VolumeSize>,
 ) -> Result<Json<VolumeView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
     let Service(snapshots) = snapshots?;
+    if let Some(terms) = query.terms(quotes::growth(&owner, &name, size.size_bytes))? {
+        terms.check_ceiling(&quotes::of_growth(&snapshots, &owner, &name, size.size_bytes).await?.estimate)?;
+    }
 
     let volume = snapshots.volumes.resize_for(Some(owner.user), owner.project, &name, size.size_bytes).await?;
     Ok(Json(snapshots.with_protection(volume)))

@@ -11,6 +11,7 @@ use node_api::secrets::{SecretValue, SecretView, check_name, check_value, trimme
 use node_dependencies::{Kind, Mode, Removal};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
+use node_http::precondition::Precondition;
 use node_http::state::AppState;
 use utoipa_axum::router::OpenApiRouter;
 
@@ -36,13 +37,14 @@ async fn list(
 
 /// Stores or replaces a project's secret. Runs that start afterwards get the new value.
 #[utoipa::path(put, path = "/v1/secrets/{secret}", tag = "secrets", request_body = SecretValue,
-    params(("secret" = String, Path, description = "The secret's name, such as `HF_TOKEN`")),
+    params(("secret" = String, Path, description = "The secret's name, such as `HF_TOKEN`"), Precondition),
     responses((status = 200, description = "Stored", body = SecretView)))]
 async fn set(
     State(state): State<AppState>,
     secrets: Result<Service<Secrets>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
+    precondition: Precondition,
     Json(SecretValue { value }): Json<SecretValue>,
 ) -> Result<Json<SecretView>, ApiError> {
     let owner = creator.owner(&state, Permission::Secrets)?;
@@ -50,7 +52,7 @@ async fn set(
 
     let value = trimmed(&value);
     check_value(value).map_err(|problem| ApiError::field(FieldError::new("value", problem)))?;
-    Ok(Json(secrets?.0.set(&owner, &name, Secret::new(value.as_bytes().to_vec())).await?))
+    Ok(Json(secrets?.0.set(&owner, &name, Secret::new(value.as_bytes().to_vec()), precondition).await?))
 }
 
 /// Options for deleting a secret.

@@ -10,6 +10,7 @@ use node_api::access::{DEFAULT_PROJECT, Owner};
 use node_api::problem::{ApiError, Code};
 use node_api::secrets::SecretView;
 use node_api::time::timestamp;
+use node_http::precondition::Precondition;
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -119,9 +120,16 @@ impl Secrets {
     }
 
     /// Stores or replaces a secret. Durable on return.
-    pub(crate) async fn set(&self, owner: &Owner<'_>, name: &str, value: Secret) -> Result<SecretView, ApiError> {
+    pub(crate) async fn set(
+        &self,
+        owner: &Owner<'_>,
+        name: &str,
+        value: Secret,
+        precondition: Precondition,
+    ) -> Result<SecretView, ApiError> {
         let (project, _writing) = (owner.project, self.writing.lock().await);
         let is_new = !SECRETS.contains(&self.records, &key(project, name)).map_err(failed)?;
+        precondition.check(!is_new, || format!("secret {name} in project {project}"))?;
         if is_new && SECRETS.rows(&self.records).within(project).count() >= SECRETS_MAX {
             let detail = format!("project {project} already has {SECRETS_MAX} secrets, which is the limit");
             return Err(ApiError::new(Code::Conflict, detail).hint("Remove one with `causeway secret delete NAME`."));

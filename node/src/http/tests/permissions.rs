@@ -65,7 +65,7 @@ const ROUTES: &[(&str, &str, Need)] = rows! {
         "/v1/partners/{partner}/decisions";
     Region(Cost) => GET "/v1/tariffs" "/v1/tariffs/{tariff}" "/v1/ledger/entries" "/v1/statements"
         "/v1/statements/{statement}" "/v1/invoices" "/v1/invoices/{invoice}" "/v1/invoices/{invoice}/html"
-        "/v1/partner-balances" "/v1/payments";
+        "/v1/partner-balances" "/v1/partner-balances:totals" "/v1/payments";
     AnyProject(Cost) => GET "/v1/budgets" "/v1/budgets/{project}/{currency}/{span}" "/v1/receipts"
         "/v1/receipts/{receipt}" "/v1/ledger/balances" "/v1/charges" "/v1/reports/usage" "/v1/reports/cost";
     Region(Settle) => PUT "/v1/budgets/{project}/{currency}/{span}" DELETE "/v1/budgets/{project}/{currency}/{span}"

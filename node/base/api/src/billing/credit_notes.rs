@@ -1,6 +1,7 @@
 //! Credit notes: reductions of a run's charge that a person at the provider approves.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// Why a credit note exists.
@@ -119,4 +120,7 @@ pub struct IncidentCreditView {
     pub items: Vec<CreditNoteView>,
     /// How many of them an earlier request for the same span had created. They are not credited again.
     pub repeated: u64,
+    /// The sum of `items` in each currency, in millionths.
+    #[serde(default)]
+    pub totals: BTreeMap<String, u64>,
 }

@@ -1,6 +1,9 @@
 //! Payments, what partners owe each other, and netting proposals.
 
+use super::statement::saturate;
+use consensus_billing::money::Currency;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// Which way money moved.
@@ -95,6 +98,47 @@ pub struct PartnerBalance {
     pub overdue_micro: i64,
     /// Payments that wait for the payee's confirmation. They are not deducted from the net amount, and have its sign.
     pub claimed_micro: i64,
+    /// The net amount without advances: what the partner has to pay or, if negative, this region.
+    #[serde(default)]
+    pub due_micro: i64,
+    /// The rest of the net amount: what was paid beyond the invoices. It is negative if the partner paid it.
+    #[serde(default)]
+    pub advance_micro: i64,
+    /// What is due and not claimed as paid, rounded to the currency's minor unit. It is 0 if that is too little to pay.
+    #[serde(default)]
+    pub unclaimed_micro: i64,
+}
+
+/// What is due between this region and all its partners in one currency.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BalanceTotal {
+    /// ISO 4217 currency code.
+    pub currency: String,
+    /// What partners have to pay.
+    pub receivable_micro: i64,
+    /// What this region has to pay.
+    pub payable_micro: i64,
+}
+
+impl BalanceTotal {
+    /// Sorted by currency. Each debt counts as it would be paid: rounded, and not at all if it is carried forward.
+    pub fn of(balances: &[PartnerBalance]) -> Vec<Self> {
+        let mut totals = BTreeMap::<&str, Self>::new();
+        for balance in balances {
+            let new = || Self { currency: balance.currency.clone(), ..Self::default() };
+            let total = totals.entry(&balance.currency).or_insert_with(new);
+
+            let due_micro = saturate(as_paid(&Currency::new(&balance.currency), balance.due_micro.into()));
+            total.receivable_micro = total.receivable_micro.saturating_add(due_micro.max(0));
+            total.payable_micro = total.payable_micro.saturating_sub(due_micro.min(0));
+        }
+        totals.into_values().collect()
+    }
+}
+
+/// A debt rounded to the currency's minor unit, or 0 if it is too small to pay.
+pub fn as_paid(currency: &Currency, micro: i128) -> i128 {
+    if micro.abs() < currency.payable_micro_min() { 0 } else { currency.round(micro) }
 }
 
 /// Transfers that would settle the debts among the members that take part in netting. It changes nothing.
@@ -135,4 +179,27 @@ pub struct NettingMismatch {
     pub regions: Vec<String>,
     /// ISO 4217 currency code.
     pub currency: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn totals_add_debts_as_they_are_paid_and_offset_no_partner_against_another() {
+        let balance = |(currency, due_micro): (&str, i64)| -> PartnerBalance {
+            let fields = json!({
+                "partner": "dalian", "currency": currency, "due_micro": due_micro, "sold_micro": 0, "bought_micro": 0,
+                "received_micro": 0, "paid_micro": 0, "net_micro": 0, "overdue_micro": 0, "claimed_micro": 0,
+            });
+            serde_json::from_value(fields).unwrap()
+        };
+        let debts = [("JPY", -1_500_000), ("CNY", 1_005_000), ("CNY", 2_005_000), ("CNY", 9_999), ("CNY", -500_000)];
+
+        let totals = BalanceTotal::of(&debts.map(balance));
+        let found: Vec<_> =
+            totals.iter().map(|it| (it.currency.as_str(), it.receivable_micro, it.payable_micro)).collect();
+        assert_eq!(found, [("CNY", 3_020_000, 500_000), ("JPY", 0, 2_000_000)]);
+    }
 }

@@ -1,6 +1,7 @@
 //! Prepaid balances, credit limits and vouchers.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// Sets or removes a credit limit. Name either a partner or a project.
@@ -120,4 +121,50 @@ pub struct VoucherView {
     pub expires_at: String,
     /// `valid`, `used_up`, `expired` or `revoked`.
     pub state: String,
+}
+
+/// The vouchers of one issuer at one seller in one currency. Amounts are millionths.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VoucherTotal {
+    /// Who funds them.
+    pub issuer: String,
+    /// The region that granted them.
+    pub seller: String,
+    /// ISO 4217 currency code.
+    pub currency: String,
+    /// Their number.
+    pub vouchers: u64,
+    /// Their value.
+    pub amount_micro: u64,
+    /// The usage that they have covered.
+    pub used_micro: u64,
+    /// What they can still cover.
+    pub left_micro: u64,
+    /// What was unused when they expired or were revoked.
+    pub lapsed_micro: u64,
+}
+
+impl VoucherTotal {
+    /// Sorted by issuer, seller and currency.
+    pub fn of<'a>(vouchers: impl IntoIterator<Item = &'a VoucherView>) -> Vec<Self> {
+        let mut groups = BTreeMap::<_, Vec<&VoucherView>>::new();
+        for voucher in vouchers {
+            groups.entry((&voucher.issuer, &voucher.seller, &voucher.currency)).or_default().push(voucher);
+        }
+
+        let totals = groups.into_iter().map(|((issuer, seller, currency), group)| {
+            let sum = |amount: fn(&VoucherView) -> u64| group.iter().map(|it| amount(it)).fold(0, u64::saturating_add);
+            Self {
+                issuer: issuer.clone(),
+                seller: seller.clone(),
+                currency: currency.clone(),
+                vouchers: group.len() as u64,
+                amount_micro: sum(|it| it.amount_micro),
+                used_micro: sum(|it| it.used_micro),
+                left_micro: sum(|it| it.left_micro),
+                lapsed_micro: sum(|it| it.lapsed_micro),
+            }
+        });
+        totals.collect()
+    }
 }

@@ -73,6 +73,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         workers::readmit => Region(Adapters),
         workers::drain => Region(Pools),
         workers::uncordon => Region(Pools),
+        spending::quote_operation => AnyProject(Machines),
         operations::begin => AnyProject(Machines),
         operations::list => AnyProject(Machines),
         operations::get => AnyProject(Machines),

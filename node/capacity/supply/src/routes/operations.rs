@@ -20,6 +20,7 @@ use node_http::idempotency::key_of;
 use node_http::state::AppState;
 use node_registry::routes::identifiers::Nothing;
 use node_tasks::negotiation::NegotiationHandle;
+use node_tasks::routes::QuoteQuery;
 use node_tasks::service::TaskError;
 use node_telemetry::spawn::spawn_blocking;
 use serde::Deserialize;
@@ -37,12 +38,13 @@ fn operation_id(text: &str) -> Result<TaskId, ApiError> {
 /// from `/v1/operations/{id}`, `/v1/watch?topics=operations` or the webhook. Operations on one machine run
 /// sequentially.
 #[utoipa::path(post, path = "/v1/operations", tag = "operations", request_body = BeginOperation,
-    params(("Idempotency-Key" = Option<String>, Header, description = "Repeating a request with the same key returns the same operation")),
+    params(("Idempotency-Key" = Option<String>, Header, description = "Repeating a request with the same key returns the same operation"), QuoteQuery),
     responses((status = 202, description = "Accepted", body = OperationView)))]
 pub async fn begin(
     State(state): State<AppState>,
     creator: Creator,
     headers: HeaderMap,
+    Query(query): Query<QuoteQuery>,
     Json(request): Json<BeginOperation>,
 ) -> Result<(StatusCode, Json<OperationView>), ApiError> {
     state.check_free_space()?;
@@ -69,7 +71,8 @@ pub async fn begin(
         return Err(refusal.into());
     }
 
-    let mut reservation = super::spending::reserve(&state, &owner, key.as_deref(), &request).await?;
+    let terms = query.terms(super::spending::action_of(&node_api::access::Owner::parse(&owner), &request))?;
+    let mut reservation = super::spending::reserve(&state, &owner, key.as_deref(), &request, terms).await?;
     let service = state.service::<Arc<OperationService>>()?;
     let operation = match state.extension::<Arc<dyn MachineGate>>() {
         Some(gate) => {

@@ -51,11 +51,13 @@ pub async fn list(
         let stored = plugins.stored();
         all.retain(|pool| pool.backend.is_some() && stored.is_staff_of_pool(caller.user(), &pool.name));
     }
-    let order = |pool: &PoolView| format!("{}\n{}", pool.region, pool.name);
+
+    let mut all = service.priced(all).await?;
+    PricedPool::add_hourly_prices(&mut all);
+
+    let order = |priced: &PricedPool| format!("{}\n{}", priced.pool.region, priced.pool.name);
     all.sort_by_cached_key(order);
-    let Page { items, next_page_token, total } = page.cut(all, order);
-    let items = service.priced(items).await?;
-    Ok(Json(Page { items, next_page_token, total }))
+    Ok(Json(page.cut(all, order)))
 }
 
 /// Returns one of this region's pools and its runs.

@@ -10,7 +10,6 @@ use consensus_billing::money::{Currency, parse_micro};
 use jiff::Timestamp;
 use node_api::booking_terms::BookingParty;
 use node_api::bookings::{BookingExtension, BookingOfferView, BookingOffers, BookingView, NewBooking};
-use node_api::spending::CostEstimate;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -294,14 +293,13 @@ pub async fn run(command: BookingCommand, context: &Context) -> Result<Exit, Cli
             let hour_micro = max_price.unwrap_or(known.terms.price_hour_micro);
             let price = amount(hour_micro, &known.terms.currency);
 
-            let end = known.terms.until.parse::<Timestamp>().unwrap_or(until);
-            let added_s = u128::try_from(until.as_second() - end.as_second()).unwrap_or(0);
-            let added_micro = u64::try_from(u128::from(hour_micro) * added_s / 3600).unwrap_or(u64::MAX);
-            spending::announce_cost(output, &CostEstimate::total(&known.terms.currency, added_micro));
+            let extension = BookingExtension { until: until.to_string(), price_hour_micro_max: max_price };
+            let route = path(&booking, "/extend");
+            let route =
+                spending::announce_and_hold(&client, output, (&format!("{route}:quote"), &route), &extension).await?;
+
             confirm(&format!("keep the booking {booking} until {until:.0} at up to {price} per hour"), yes)?;
-            let mut extension = BookingExtension::default();
-            (extension.until, extension.price_hour_micro_max) = (until.to_string(), max_price);
-            client.post_as::<BookingView>(&path(&booking, "/extend"), &extension).await?
+            client.post_as::<BookingView>(&route, &extension).await?
         }
         BookingCommand::Cancel { booking, yes } => {
             // The permission to cancel does not include that to read.

@@ -9,7 +9,6 @@ use consensus_billing::money::{decimal, parse_micro};
 use jiff::Timestamp;
 use node_api::billing::credit_notes::{CreditNoteState, CreditNoteView, IncidentCreditView};
 use serde_json::json;
-use std::collections::BTreeMap;
 
 const COLUMNS: &[Column] = &[
     column("ID", "id", Kind::Text),
@@ -178,10 +177,8 @@ pub(super) async fn credit(arguments: IncidentArgs, context: &Context) -> Result
         "percent": percent, "whole_runs": whole_runs, "dry_run": true,
     });
     let mut found: Reply<IncidentCreditView> = client.post_as("/v1/credit-notes", &body).await?;
-    let mut totals: BTreeMap<&str, i128> = BTreeMap::new();
-    found.items.iter().for_each(|note| *totals.entry(&note.currency).or_default() += i128::from(note.amount_micro));
     let totals: Vec<String> =
-        totals.iter().map(|(currency, micro)| format!("{} {currency}", decimal(*micro))).collect();
+        found.totals.iter().map(|(currency, micro)| format!("{} {currency}", decimal((*micro).into()))).collect();
     let summary = format!("{} on {} runs", totals.join(" and "), found.items.len());
     if !dry_run && found.items.len() as u64 > found.repeated {
         confirm(&format!("crediting {summary}"), yes)?;

@@ -7,9 +7,8 @@ use crate::output::{Column, Kind, column, print_stream, wide};
 use crate::{CliError, Context, Exit, ListArgs, spreadsheet};
 use clap::{Args, Subcommand};
 use consensus_billing::money::{decimal, parse_micro};
-use node_api::billing::prepaid::{NewVoucher, VoucherView};
+use node_api::billing::prepaid::{NewVoucher, VoucherTotal, VoucherView};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 const COLUMNS: &[Column] = &[
     column("VOUCHER", "id", Kind::Text),
@@ -112,20 +111,6 @@ pub enum VoucherCommand {
     },
 }
 
-fn by_issuer(vouchers: &[&VoucherView]) -> Vec<Value> {
-    let mut groups = BTreeMap::<_, Vec<&VoucherView>>::new();
-    vouchers.iter().for_each(|it| groups.entry((&it.issuer, &it.seller, &it.currency)).or_default().push(it));
-    let rows = groups.into_iter().map(|((issuer, seller, currency), group)| {
-        let sum = |amount: fn(&VoucherView) -> u64| group.iter().map(|it| amount(it)).fold(0, u64::saturating_add);
-        json!({
-            "issuer": issuer, "seller": seller, "currency": currency, "vouchers": group.len(),
-            "amount_micro": sum(|it| it.amount_micro), "used_micro": sum(|it| it.used_micro),
-            "left_micro": sum(|it| it.left_micro), "lapsed_micro": sum(|it| it.lapsed_micro),
-        })
-    });
-    rows.collect()
-}
-
 fn as_csv(rows: &[Value], fields: &str) -> anyhow::Result<Vec<u8>> {
     // Without the mark, Excel reads the file in the system's legacy encoding.
     let mut writer = csv::Writer::from_writer("\u{feff}".as_bytes().to_vec());
@@ -165,8 +150,10 @@ pub async fn run(command: VoucherCommand, context: &Context) -> Result<Exit, Cli
             let page = client.list_as::<VoucherView>("/v1/vouchers", filter.query(context), true).await?;
             let is_wanted = |it: &&VoucherView| issuer.as_ref().is_none_or(|issuer| *issuer == it.issuer);
             let vouchers: Vec<&VoucherView> = page.items.iter().filter(is_wanted).collect();
-            let (rows, fields, columns, name) = match by.as_str() {
-                "issuer" => (by_issuer(&vouchers), ISSUER_FIELDS, ISSUERS, "issuer"),
+            let (rows, fields, columns, name): (Vec<Value>, _, _, _) = match by.as_str() {
+                "issuer" => {
+                    (VoucherTotal::of(vouchers).iter().map(|it| json!(it)).collect(), ISSUER_FIELDS, ISSUERS, "issuer")
+                }
                 _ => (vouchers.iter().map(|it| json!(it)).collect(), VOUCHER_FIELDS, COLUMNS, "id"),
             };
             match csv {

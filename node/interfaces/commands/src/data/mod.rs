@@ -284,9 +284,11 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
             spending::show_all(output, &spending::fetch_for(&client, &path(&dataset), query).await?);
         }
         DataCommand::Copy { dataset, to, detach, .. } => {
-            spending::announce_for(&client, output, &path(&dataset), vec![("region", Some(to.clone()))]).await;
-
             let target = format!("{}/copies/{}", path(&dataset), encode(&to));
+            let routes = (&*format!("{}/copy:quote", path(&dataset)), &*target);
+            let target =
+                spending::announce_and_hold(&client, output, routes, &serde_json::json!({ "region": to })).await?;
+
             let mut view = client.call_as::<DatasetView>(Method::PUT, &target, Extra::default()).await?;
             if !detach {
                 view = await_copy(&client, context, &view.reference, &to).await?;

@@ -245,7 +245,12 @@ async fn create(arguments: CreateArgs, context: &Context, client: &Client) -> Re
 
 /// Starts, stops or restarts a machine.
 async fn switch(change: Change<'_>, context: &Context, client: &Client) -> Result<(), CliError> {
-    let path = format!("{}/{}", change.path(), change.verb.name());
+    let mut path = format!("{}/{}", change.path(), change.verb.name());
+    if change.verb == Verb::Start {
+        let routes = (&*format!("{path}:quote"), &*path);
+        path = crate::spending::announce_and_hold(client, &context.output, routes, &EmptyBody {}).await?;
+    }
+
     change.make(context, client, Method::POST, &path, Extra::json(&EmptyBody {})).await
 }
 
@@ -275,6 +280,8 @@ async fn resize(
     if let Ok(offer) = offer {
         output.say(show::offer_text(&offer));
     }
+    let path =
+        crate::spending::announce_and_hold(client, output, (&format!("{path}/resize:quote"), &path), &size).await?;
     machine.change(Verb::Resize, false).make(context, client, Method::PATCH, &path, Extra::json(&size)).await
 }
 

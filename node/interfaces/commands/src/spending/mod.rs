@@ -77,13 +77,6 @@ pub(crate) async fn announce_for(
     }
 }
 
-/// Shows the cost that the CLI has worked out itself.
-pub(crate) fn announce_cost(output: &Output, cost: &CostEstimate) {
-    if cost.amount_micro() > 0 {
-        output.say(format!("cost: up to {}", cost.in_words()));
-    }
-}
-
 fn show_cost(output: &Output, estimate: &EstimateView) {
     if !estimate.costs.is_empty() {
         output.say(cost_text(estimate));

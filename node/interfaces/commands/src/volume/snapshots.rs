@@ -202,19 +202,21 @@ async fn snapshot(context: &Context, arguments: SnapshotArgs) -> Result<(), CliE
         return preview(context, &name, &change).await;
     }
 
+    let mut route = format!("{}/snapshot-settings", path(&name));
     if automatic {
-        let route = format!("{}/snapshots:estimate", path(&name));
-        let price: Reply<SnapshotPrice> = client.post_as(&route, &change).await?;
+        let price: Reply<SnapshotPrice> =
+            client.post_as(&format!("{}/snapshots:estimate", path(&name)), &change).await?;
         context.output.say(price_text(&price));
 
-        let costs = price.day_costs();
+        let quote = spending::request_quote(&client, &format!("{route}:quote"), &change).await?;
+        let costs = &quote.estimate.costs;
         if !costs.is_empty() {
-            confirm(&format!("pay up to {} for the snapshots of the volume {name}", costs_in_words(&costs)), yes)?;
+            confirm(&format!("pay up to {} for the snapshots of the volume {name}", costs_in_words(costs)), yes)?;
         }
+        route = spending::quoted_path(&route, &quote);
     }
 
     if change != VolumeSnapshotSettings::default() {
-        let route = format!("{}/snapshot-settings", path(&name));
         let changed: Reply<VolumeSnapshotsView> = client.call_as(Method::PATCH, &route, Extra::json(&change)).await?;
         if let Some(price) = changed.price.as_ref().filter(|_| !automatic) {
             context.output.say(price_text(price));

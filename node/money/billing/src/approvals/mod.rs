@@ -24,6 +24,7 @@ use node_api::spending::{
     costs_in_words,
 };
 use node_api::time::rfc3339;
+use node_http::precondition::Precondition;
 use node_storage::{Table, tables};
 use node_tasks::spending::{Payer, Reservation, Spend};
 use node_telemetry::background;
@@ -354,15 +355,22 @@ impl Approvals {
     }
 
     /// Sets a threshold, or with `None` deletes it.
-    async fn set_threshold(&self, project: &str, currency: &str, above_micro: Option<u64>) -> Result<(), ApiError> {
+    async fn set_threshold(
+        &self,
+        project: &str,
+        currency: &str,
+        above_micro: Option<u64>,
+        precondition: Precondition,
+    ) -> Result<(), ApiError> {
         let _changing = self.rows.lock().await;
         let mut thresholds = self.thresholds_of(project).unwrap_or_default();
+        let name = || format!("threshold in {currency} for project {}", quoted(project));
+        precondition.check(thresholds.contains_key(currency), || format!("the {}", name()))?;
+
         match above_micro {
             Some(micro) => *thresholds.entry(currency.to_owned()).or_default() = micro,
             None if thresholds.remove(currency).is_some() => {}
-            None => {
-                return Err(ApiError::not_found(format!("threshold in {currency} for project {}", quoted(project))));
-            }
+            None => return Err(ApiError::not_found(name())),
         }
         if thresholds.len() > THRESHOLDS_MAX {
             return Err(ApiError::new(Code::Invalid, format!("a project has at most {THRESHOLDS_MAX} thresholds")));

@@ -11,6 +11,7 @@ use node_api::problem::{ApiError, Code, FieldError};
 use node_api::spending::{ApprovalState, ApprovalThreshold, ApprovalView, NewApprovalThreshold};
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
+use node_http::precondition::Precondition;
 use node_http::state::AppState;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -165,11 +166,12 @@ async fn list_thresholds(
 /// Requires a second person's approval for a project's requests above an amount. In a currency without a threshold,
 /// every amount then needs one.
 #[utoipa::path(put, path = "/v1/approval-thresholds/{project}/{currency}", tag = "approvals",
-    request_body = NewApprovalThreshold, params(ThresholdPath),
+    request_body = NewApprovalThreshold, params(ThresholdPath, Precondition),
     responses((status = 200, description = "The threshold", body = ApprovalThreshold)))]
 async fn set_threshold(
     budgets: Result<Service<Budgets>, ApiError>,
     Path(path): Path<ThresholdPath>,
+    precondition: Precondition,
     Json(NewApprovalThreshold { above_micro }): Json<NewApprovalThreshold>,
 ) -> Result<Json<ApprovalThreshold>, ApiError> {
     let currency = path.currency()?;
@@ -181,7 +183,7 @@ async fn set_threshold(
 
     let view = ApprovalThreshold { project: path.project, currency: currency.to_string(), above_micro };
     let set = async move {
-        budgets.approvals.set_threshold(&view.project, &view.currency, Some(above_micro)).await?;
+        budgets.approvals.set_threshold(&view.project, &view.currency, Some(above_micro), precondition).await?;
         Ok(Json(view))
     };
     detached(set).await
@@ -195,6 +197,9 @@ async fn delete_threshold(
     Path(path): Path<ThresholdPath>,
 ) -> Result<StatusCode, ApiError> {
     let currency = path.currency()?;
-    detached(async move { budgets.approvals.set_threshold(&path.project, currency.as_str(), None).await }).await?;
+    detached(async move {
+        budgets.approvals.set_threshold(&path.project, currency.as_str(), None, Precondition::default()).await
+    })
+    .await?;
     Ok(StatusCode::NO_CONTENT)
 }

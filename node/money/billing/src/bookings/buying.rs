@@ -92,6 +92,16 @@ impl Bought {
         self.pending.is_some() || self.booking.as_ref().is_some_and(|booking| !booking.is_over(now()))
     }
 
+    /// The sale, unless it is over or lasts beyond `until`.
+    pub fn extendable_to(&self, until: Timestamp) -> Result<Booking, ApiError> {
+        let sold = self.booking.clone().filter(|sold| !sold.is_over(now()) && !self.is_cancelled);
+        let sold = sold.ok_or_else(|| conflict("the booking is over or not confirmed; create a new one"))?;
+        if until < sold.until() {
+            return Err(conflict("the booking already lasts longer; only a cancellation ends it early"));
+        }
+        Ok(sold)
+    }
+
     /// Whether `sold` stays within what this region has ordered.
     fn covers(&self, sold: &Booking) -> bool {
         let (order, known) = (&self.order, self.booking.as_ref().map_or(&[][..], |known| &known.periods[..]));
@@ -164,6 +174,11 @@ pub(super) fn by_name(rows: &Rows<Bought>) -> BTreeMap<(String, String), Booking
 pub(super) fn find<'a>(rows: &'a Rows<Bought>, project: &str, name: &str) -> Option<&'a Bought> {
     let id = name.parse::<TaskId>().ok();
     rows.values().rfind(|row| row.project == project && (row.name == name || Some(row.order.id) == id))
+}
+
+/// The highest hourly price of added time: the one that was named, or else the present one.
+pub(super) fn extension_price(sold: &Booking, named: Option<u64>) -> u64 {
+    named.or(sold.periods.last().map(|it| it.price_hour_micro)).unwrap_or(0)
 }
 
 fn conflict(detail: impl Into<String>) -> ApiError {
@@ -261,22 +276,18 @@ impl Bookings {
     ) -> Result<Bought, ApiError> {
         let mut rows = self.bought.lock().await;
         let mut row = find(&rows, project, name).cloned().ok_or_else(|| absent(project, name))?;
-        let sold = row.booking.clone().filter(|sold| !sold.is_over(now()) && !row.is_cancelled);
-        let sold = sold.ok_or_else(|| conflict("the booking is over or not confirmed; create a new one"))?;
+        let sold = row.extendable_to(until)?;
         if until == sold.until() || (row.pending.is_some() && until == row.order.until) {
             return Ok(row);
         }
         if row.pending.is_some() {
             return Err(conflict("the provider has not responded to the last extension yet"));
         }
-        if until < sold.until() {
-            return Err(conflict("the booking already lasts longer; only a cancellation ends it early"));
-        }
         self.policy(project)?.check_provider(row.provider)?;
 
         row.order.until = until;
         row.order.pseudonym = self.pseudonym_of(Owner { user, project })?;
-        row.order.price_hour_micro_max = price.or(sold.periods.last().map(|it| it.price_hour_micro)).unwrap_or(0);
+        row.order.price_hour_micro_max = extension_price(&sold, price);
         (row.pending, row.problem) = (Some(Request::Order(row.order.clone())), None);
         let mut reservation = self.reserve_order(&rows, &row, user, sold.until()).await?;
         self.store_purchase(&mut rows, row).await?;

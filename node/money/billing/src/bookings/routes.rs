@@ -38,6 +38,7 @@ pub(crate) fn router() -> OpenApiRouter<AppState> {
         booking => AnyProject(Machines),
         quote_booking => AnyProject(Machines),
         extend => AnyProject(Machines),
+        quote_booking_extension => AnyProject(Machines),
         cancel => AnyProject(Machines),
     ]
 }
@@ -108,6 +109,10 @@ fn action_of(owner: &Owner<'_>, new: &NewBooking) -> QuotedAction {
     QuotedAction::new(owner, "create-booking", new)
 }
 
+fn extension_action(owner: &Owner<'_>, name: &str, extension: &BookingExtension) -> QuotedAction {
+    QuotedAction::new(owner, "extend-booking", &(name, extension))
+}
+
 /// The most that a booking costs.
 fn spend_of(owner: &Owner<'_>, new: &NewBooking, (from, until): (Timestamp, Timestamp)) -> Spend {
     let mut spend = Spend::of(owner, SpendKind::Booking, &new.name);
@@ -120,6 +125,28 @@ impl Bookings {
         let members = self.accounts.members.load();
         let found = members.iter().find(|(_, member)| member.place.region.as_str() == region);
         found.map(|(id, _)| *id).ok_or_else(|| ApiError::not_found(format!("region {}", quoted(region))))
+    }
+
+    async fn quote_extension(
+        &self,
+        owner: &Owner<'_>,
+        name: &str,
+        extension: &BookingExtension,
+    ) -> Result<QuoteView, ApiError> {
+        let until = time(&extension.until).ok_or_else(|| wrong("until", TIME))?;
+        let row = buying::find(&*self.bought.lock().await, owner.project, name).cloned();
+        let row = row.ok_or_else(|| buying::absent(owner.project, name))?;
+        let sold = row.extendable_to(until)?;
+
+        let hour_micro = buying::extension_price(&sold, extension.price_hour_micro_max);
+        let mut spend = Spend::of(owner, SpendKind::Booking, &row.name);
+        spend.commit(Commitment::hourly(&row.order.currency, hour_micro, sold.until(), until));
+        let estimate = self.negotiation.estimate(&spend).await;
+
+        let region = self.accounts.members.region(row.provider);
+        let offer =
+            QuotedOffer { region, pool: row.order.pool, hour_micro, currency: row.order.currency, held_for_s: 0 };
+        Ok(QuoteView::new(extension_action(owner, name, extension), estimate, Some(offer), Vec::new()))
     }
 
     /// The sale to another region with this id.
@@ -278,24 +305,49 @@ async fn create(
 
 /// Keeps a booking's servers until a later time, at the provider's present price.
 #[utoipa::path(post, path = "/v1/bookings/{booking}/extend", tag = "bookings", request_body = BookingExtension,
-    params(("booking" = String, Path, description = "The booking's name or id")),
+    params(("booking" = String, Path, description = "The booking's name or id"), QuoteQuery),
     responses((status = 200, description = "The booking", body = BookingView)))]
 async fn extend(
     State(state): State<AppState>,
     bookings: AfterBody,
     creator: Creator,
     Path(name): Path<String>,
+    Query(query): Query<QuoteQuery>,
     Json(extension): Json<BookingExtension>,
 ) -> Reply {
-    let project = creator.owner(&state, Permission::Machines)?.project.to_owned();
+    let owner = creator.owner(&state, Permission::Machines)?;
+    let project = owner.project.to_owned();
     let (until, bookings) = (time(&extension.until).ok_or_else(|| wrong("until", TIME))?, bookings?.0);
+
+    // The order then has the quoted price as its highest.
+    let mut price_max = extension.price_hour_micro_max;
+    if let Some(terms) = query.terms(extension_action(&owner, &name, &extension))? {
+        let current = bookings.quote_extension(&owner, &name, &extension).await?;
+        terms.check(&current)?;
+        price_max = current.offer.map(|offer| offer.hour_micro);
+    }
+
     let user = creator.caller.user().to_owned();
     let extend = async move {
-        let row =
-            bookings.extend((project.as_str(), name.as_str()), &user, until, extension.price_hour_micro_max).await?;
+        let row = bookings.extend((project.as_str(), name.as_str()), &user, until, price_max).await?;
         Ok(bookings.purchase_view(&row))
     };
     detached(extend).await.map(Json)
+}
+
+/// Quotes the time that an extension adds, at its highest hourly price. The provider is not asked.
+#[utoipa::path(post, path = "/v1/bookings/{booking}/extend:quote", tag = "quotes", request_body = BookingExtension,
+    params(("booking" = String, Path, description = "The booking's name or id")),
+    responses((status = 200, description = "The quote", body = QuoteView)))]
+async fn quote_booking_extension(
+    State(state): State<AppState>,
+    bookings: AfterBody,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(extension): Json<BookingExtension>,
+) -> Result<Json<QuoteView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Machines)?;
+    Ok(Json(bookings?.0.quote_extension(&owner, &name, &extension).await?))
 }
 
 /// Ends a booking now: its runs are stopped, and the time so far is charged with the fee in its terms. With the

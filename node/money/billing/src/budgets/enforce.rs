@@ -152,6 +152,14 @@ fn title_of(limits: &[Limit], budget: &Budget) -> String {
     limits.iter().find(|limit| limit.budget == *budget).map(|limit| limit.title.clone()).unwrap_or_default()
 }
 
+/// The title of a budget that stops a run. Without the run's reserve for egress, its spending would look too low for that.
+fn with_egress(title: String, egress_micro: u64, currency: &str) -> String {
+    match egress_micro {
+        0 => title,
+        micro => format!("{title} less {} {currency} reserved for egress", decimal(micro.into())),
+    }
+}
+
 /// The effect of the limits on each project that has a hard one.
 fn enforcements<'a>(limits: &'a [Limit], spending: &Spending) -> BTreeMap<&'a str, Enforcement<'a>> {
     let all: Vec<&Budget> = limits.iter().map(|limit| &limit.budget).collect();
@@ -224,7 +232,8 @@ impl StoredBudgets {
             let budget = task.budget.as_ref()?;
             let limit = i128::from(budget.amount_minor) * 10_000;
             let is_used_up = i128::from(task.spent_micro) + i128::from(stop_micro) > limit;
-            is_used_up.then(|| (run.run.task, format!("the task ({} {})", decimal(limit), budget.currency)))
+            let title = || format!("the task ({} {})", decimal(limit), budget.currency);
+            is_used_up.then(|| (run.run.task, with_egress(title(), task.egress_micro(run), run.currency.as_str())))
         });
         used_up.collect()
     }
@@ -335,7 +344,9 @@ impl Budgets {
             };
             let Some(enforcement) = projects.get(run.project.as_str()) else { continue };
             if let Some(budget) = enforcement.stops(&run.currency) {
-                stopped.push((run.run.task, title_of(&limits, budget)));
+                let egress_micro = stored.tasks.get(&run.run.task).map_or(0, |task| task.egress_micro(run));
+                stopped
+                    .push((run.run.task, with_egress(title_of(&limits, budget), egress_micro, run.currency.as_str())));
             } else if !enforcement.covers(&run.currency) {
                 uncovered.insert((run.project.to_string(), run.currency.to_string()));
             }

@@ -31,6 +31,7 @@ use node_alerts::Alerts;
 use node_api::billing::budgets::BudgetView;
 use node_api::problem::{ApiError, Code};
 use node_http::authenticate::Authority;
+use node_http::precondition::Precondition;
 use node_storage::{Table, tables};
 use node_tasks::negotiation::NegotiationHandle;
 use node_tasks::spending::SpendingGate;
@@ -172,10 +173,13 @@ fn view(budget: &Budget, snapshot: &snapshot::Snapshot, claimed: &Spending) -> B
     }
 }
 
-fn absent(budget: &Budget) -> ApiError {
+fn name_of(budget: &Budget) -> String {
     let span = if budget.is_monthly { "monthly" } else { "total" };
-    let what = format!("{span} budget in {} for project {}", budget.limit.currency(), rows::quoted(&budget.project));
-    ApiError::not_found(what).hint("`causeway budget list` shows the budgets.")
+    format!("{span} budget in {} for project {}", budget.limit.currency(), rows::quoted(&budget.project))
+}
+
+fn absent(budget: &Budget) -> ApiError {
+    ApiError::not_found(name_of(budget)).hint("`causeway budget list` shows the budgets.")
 }
 
 impl Budgets {
@@ -253,10 +257,13 @@ impl Budgets {
     }
 
     /// Stores a budget. It is enforced when this returns.
-    async fn set(self, mut budget: Budget) -> Result<BudgetView, ApiError> {
+    async fn set(self, mut budget: Budget, precondition: Precondition) -> Result<BudgetView, ApiError> {
         self.require_project(&budget.project)?;
         let mut stored = self.stored.lock().await;
-        let (snapshot, key) = (self.next_snapshot(&mut stored).await?, key_of(&budget));
+        let key = key_of(&budget);
+        precondition.check(stored.budgets.contains_key(&key), || format!("the {}", name_of(&budget)))?;
+
+        let snapshot = self.next_snapshot(&mut stored).await?;
         let spending = &snapshot.spending;
         match stored.budgets.get(&key) {
             // A threshold that the new limit is below again alerts again; the others do not.

@@ -11,6 +11,7 @@ use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, FieldError};
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
+use node_http::precondition::Precondition;
 use node_http::state::AppState;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -98,17 +99,18 @@ async fn get(
 
 /// Adds or replaces a budget. If it is hard and already used up, the project's runs are stopped.
 #[utoipa::path(put, path = "/v1/budgets/{project}/{currency}/{span}", tag = "budgets", request_body = BudgetLimit,
-    params(BudgetPath),
+    params(BudgetPath, Precondition),
     responses((status = 200, description = "The budget", body = BudgetView)))]
 async fn set(
     budgets: Result<Service<Budgets>, ApiError>,
     Path(path): Path<BudgetPath>,
+    precondition: Precondition,
     Json(request): Json<BudgetLimit>,
 ) -> Result<Json<BudgetView>, ApiError> {
     let budget = path.budget()?;
     let limit = Money::new(request.limit_micro.into(), budget.limit.currency().clone())
         .map_err(|error| ApiError::field(FieldError::new("limit_micro", error.to_string())))?;
-    detached(budgets?.0.set(Budget { limit, is_hard: request.hard, ..budget })).await.map(Json)
+    detached(budgets?.0.set(Budget { limit, is_hard: request.hard, ..budget }, precondition)).await.map(Json)
 }
 
 /// Deletes a budget. Tasks that it held back start.

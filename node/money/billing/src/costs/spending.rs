@@ -11,6 +11,7 @@ use crate::routes::task_id;
 use crate::service::{Accounts, Filter, SCAN_ROWS, bad_token, internal};
 use consensus_base::time::Timestamp;
 use consensus_billing::allocation::Subject;
+use consensus_billing::is_cancellation_fee;
 use consensus_billing::period::Period;
 use consensus_billing::rental::kind_of;
 use consensus_billing::run::{Purchase, Run};
@@ -352,6 +353,9 @@ impl Accounts {
             None => (kind_of(run), name, Some(id)),
         };
 
+        // A cancellation fee is billed as an hour at that price, but no server was booked for that hour.
+        let run_ms = if is_cancellation_fee(run) { 0 } else { share.run_ms };
+
         let item = SpendingItem {
             kind: kind.to_owned(),
             name,
@@ -359,8 +363,8 @@ impl Accounts {
             is_build,
             project: bought.project.to_string(),
             user,
-            run_ms: share.run_ms,
-            chip_ms: chip_ms(bought, share.run_ms).unwrap_or(0),
+            run_ms,
+            chip_ms: chip_ms(bought, run_ms).unwrap_or(0),
             cost: share.cost,
         };
         Ok((item, build))

@@ -106,6 +106,11 @@ impl CreditNotes {
                 }
             }
         }
+        for item in &view.items {
+            let total = view.totals.entry(item.currency.clone()).or_default();
+            *total = total.saturating_add(item.amount_micro);
+        }
+
         if !dry_run && !new.is_empty() {
             self.store(&new).await?;
             self.changed.notify_one();

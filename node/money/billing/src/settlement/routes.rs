@@ -13,7 +13,7 @@ use node_api::access::Permission::Cost;
 use node_api::billing::ReceiptSide;
 use node_api::billing::invoice::{ChargeView, InvoiceLanguage, InvoiceState, InvoiceView};
 use node_api::billing::payment::{
-    NettingProposal, NewPayment, PartnerBalance, PaymentClaim, PaymentStatus, PaymentView,
+    BalanceTotal, NettingProposal, NewPayment, PartnerBalance, PaymentClaim, PaymentStatus, PaymentView,
 };
 use node_api::billing::statement::{ClosePeriod, StatementApproval, StatementId, StatementState, StatementView};
 use node_api::page::{Page, PageQuery, PageRequest};
@@ -37,6 +37,7 @@ pub(crate) fn router() -> OpenApiRouter<AppState> {
         invoice_html => Region(Cost),
         charges => AnyProject(Cost),
         balances => Region(Cost),
+        balance_totals => Region(Cost),
         payments => Region(Cost),
         record_payment => Region(Settle),
         confirm_payment => Region(Settle),
@@ -291,6 +292,18 @@ async fn balances(
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), "partner balances")?;
     let all = service.query(Settlements::balances).await?;
     Ok(Json(page.cut(all, |balance| format!("{}\0{}", balance.partner, balance.currency))))
+}
+
+/// Lists what is receivable from all partners and payable to them, by currency.
+#[utoipa::path(get, path = "/v1/partner-balances:totals", tag = "settlement", params(PageQuery),
+    responses((status = 200, description = "A page", body = Page<BalanceTotal>)))]
+async fn balance_totals(
+    Service(service): Service<Settlements>,
+    Query(query): Query<PageQuery>,
+) -> Result<Json<Page<BalanceTotal>>, ApiError> {
+    let page = PageRequest::new(query.limit, query.page_token.as_deref(), "balance totals")?;
+    let all = service.query(Settlements::balances).await?;
+    Ok(Json(page.cut(BalanceTotal::of(&all), |total| total.currency.clone())))
 }
 
 /// Lists the recorded payments, the latest first.

@@ -11,7 +11,7 @@ use consensus_billing::run::Side;
 use consensus_billing::store;
 use cpi::ids::MemberId;
 use node_api::billing::invoice::{InvoiceState, InvoiceView};
-use node_api::billing::payment::PartnerBalance;
+use node_api::billing::payment::{PartnerBalance, as_paid};
 use node_api::billing::statement::{StatementId, StatementTotal, StatementView, saturate};
 use node_api::problem::ApiError;
 use std::collections::BTreeMap;
@@ -142,6 +142,9 @@ impl Settlements {
             net_micro: saturate(debt.net_micro()),
             claimed_micro: saturate(debt.claimed_micro),
             overdue_micro: saturate(debt.overdue_micro()),
+            due_micro: saturate(debt.payable_micro()),
+            advance_micro: saturate(debt.net_micro() - debt.payable_micro()),
+            unclaimed_micro: saturate(as_paid(&currency, debt.payable_micro() - debt.claimed_micro)),
         };
         let mut views: Vec<_> = self.debts(&self.months()?)?.into_iter().map(view).collect();
         views.sort_by(|a, b| (&a.partner, &a.currency).cmp(&(&b.partner, &b.currency)));

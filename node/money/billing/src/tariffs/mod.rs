@@ -17,6 +17,7 @@ use jiff::tz::TimeZone;
 use node_api::billing::tariffs::TariffView;
 use node_api::problem::{ApiError, Code};
 use node_config::Config;
+use node_http::precondition::Precondition;
 use node_membership::known::KnownMembers;
 use node_storage::{Table, tables};
 use node_tasks::negotiation::NegotiationHandle;
@@ -210,7 +211,7 @@ impl TariffService {
     }
 
     /// Stores a tariff. New offers use it when this returns.
-    async fn set(&self, name: &str, text: String) -> Result<(), ApiError> {
+    async fn set(&self, name: &str, text: String, precondition: Precondition) -> Result<(), ApiError> {
         // A file without a first day applies at once. If it replaces a tariff, the earlier days keep their rebates.
         let replaced_start = self.stored.lock().await.tariffs.get(name).map(|old| old.span.start);
         let start = replaced_start.map_or_else(now, |start| start.min(now()));
@@ -220,15 +221,22 @@ impl TariffService {
             return Err(ApiError::parameter("tariff", format!("the file names the tariff {}", tariff.name)));
         }
         self.check(&tariff).await?;
-        rows::detached(self.clone().replace(tariff.name.clone(), Some((tariff, text)))).await
+        rows::detached(self.clone().replace(tariff.name.clone(), Some((tariff, text)), precondition)).await
     }
 
     async fn delete(&self, name: String) -> Result<(), ApiError> {
-        rows::detached(self.clone().replace(name, None)).await
+        rows::detached(self.clone().replace(name, None, Precondition::default())).await
     }
 
-    async fn replace(self, name: String, new: Option<(Tariff, String)>) -> Result<(), ApiError> {
+    async fn replace(
+        self,
+        name: String,
+        new: Option<(Tariff, String)>,
+        precondition: Precondition,
+    ) -> Result<(), ApiError> {
         let mut stored = self.stored.lock().await;
+        precondition.check(stored.tariffs.get(&name).is_some(), || format!("tariff {name}"))?;
+
         let mut tariffs = stored.tariffs.clone();
         let mut pools: Vec<String> = tariffs.get(&name).map(|old| old.pool.clone()).into_iter().collect();
         let row = match new {

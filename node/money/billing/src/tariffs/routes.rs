@@ -6,6 +6,7 @@ use node_api::billing::tariffs::{TariffFile, TariffView};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::ApiError;
 use node_http::extract::{Json, Path, Query, Service};
+use node_http::precondition::Precondition;
 use node_http::state::AppState;
 use utoipa_axum::router::OpenApiRouter;
 
@@ -34,15 +35,16 @@ async fn get(Service(tariffs): Service<TariffService>, Path(name): Path<String>)
 
 /// Adds or replaces a tariff, and discards its pool's price signal. Existing runs and offers keep their price.
 #[utoipa::path(put, path = "/v1/tariffs/{tariff}", tag = "tariffs", request_body = TariffFile,
-    params(("tariff" = String, Path, description = "The tariff's name, as in its file")),
+    params(("tariff" = String, Path, description = "The tariff's name, as in its file"), Precondition),
     responses((status = 200, description = "The tariff", body = TariffView)))]
 async fn set(
     tariffs: Result<Service<TariffService>, ApiError>,
     Path(name): Path<String>,
+    precondition: Precondition,
     Json(file): Json<TariffFile>,
 ) -> Result<Json<TariffView>, ApiError> {
     let Service(tariffs) = tariffs?;
-    tariffs.set(&name, file.text).await?;
+    tariffs.set(&name, file.text, precondition).await?;
     tariffs.get(&name).await.map(Json)
 }
 

@@ -5,6 +5,7 @@
 
 mod ordering;
 mod orphans;
+mod quotes;
 mod record;
 mod sync;
 mod watch;
@@ -24,6 +25,7 @@ use futures::FutureExt as _;
 use node_api::access::Owner;
 use node_api::machines::{MachineSize, MachineState, RentedMachine};
 use node_api::problem::{ApiError, Code, FieldError};
+use node_api::quotes::QuoteTerms;
 use node_api::spending::{CostEstimate, SpendKind};
 use node_api::time::{now, rfc3339};
 use node_storage::{Table, restore, tables};
@@ -231,7 +233,13 @@ impl Machines {
     }
 
     /// Starts, stops or restarts a machine.
-    pub(crate) async fn power(&self, project: &str, name: &str, action: Action) -> Result<RentedMachine, ApiError> {
+    pub(crate) async fn power(
+        &self,
+        project: &str,
+        name: &str,
+        action: Action,
+        terms: Option<&QuoteTerms>,
+    ) -> Result<RentedMachine, ApiError> {
         // The machine may have been switched off from inside.
         let id = self.find(project, name)?.id;
         self.refresh(|owned| owned.id == id).await;
@@ -254,6 +262,10 @@ impl Machines {
             check_idle(&owned)?;
         }
 
+        if let Some(terms) = terms {
+            terms.check_offer(&quotes::offer_of(self.view(&owned)))?;
+        }
+
         let mut _reservation = Reservation::default();
         if action != Action::Stop && state != MachineState::Ready {
             self.policy(project)?.check_provider(owned.member)?;
@@ -265,23 +277,14 @@ impl Machines {
     }
 
     pub(crate) async fn reserve_start(&self, owned: &Owned) -> Result<Reservation, Reason> {
-        let Price { running_micro, stopped_micro, currency, .. } = &owned.status.price;
-        let mut spend = Spend::new(Payer::Project(owned.project.clone()), SpendKind::Machine, &owned.name);
-        spend.rent(currency, running_micro.saturating_sub(*stopped_micro));
-        self.parts.negotiation.reserve(&spend).await
+        self.parts.negotiation.reserve(&start_spend(owned)).await
     }
 
-    /// Only what a machine costs more is not committed yet, but its whole price is approved.
     pub(crate) async fn reserve_resize(&self, user: &str, owned: &Owned, price: &Price) -> Result<Reservation, Reason> {
-        let before_micro = owned.status.price.running_micro;
-        if price.running_micro <= before_micro {
-            return Ok(Reservation::default());
+        match resize_spend(user, owned, &price.currency, price.running_micro) {
+            Some(spend) => self.parts.negotiation.reserve(&spend).await,
+            None => Ok(Reservation::default()),
         }
-
-        let mut spend = Spend::of(&Owner { user, project: &owned.project }, SpendKind::Machine, &owned.name);
-        spend.rent(&price.currency, price.running_micro - before_micro);
-        spend.add_cost(CostEstimate::hourly(&price.currency, before_micro));
-        self.parts.negotiation.reserve(&spend).await
     }
 
     async fn new_size(&self, owned: &Owned, change: &MachineSize) -> Result<Quantity, ApiError> {
@@ -320,6 +323,7 @@ impl Machines {
         owner: &Owner<'_>,
         name: &str,
         change: &MachineSize,
+        terms: Option<&QuoteTerms>,
         is_dry_run: bool,
     ) -> Result<RentedMachine, ApiError> {
         let (mut owned, turn) = self.lock(owner.project, name).await?;
@@ -332,6 +336,12 @@ impl Machines {
 
         let quote = self.parts.mesh.call(QUOTE, owned.member, &(owned.id, size)).await;
         let price = quote.map_err(|error| refused(self.no_response(owned.member, &error)))?.map_err(refused)?;
+        if let Some(terms) = terms {
+            let mut offer = quotes::offer_of(self.view(&owned));
+            offer.hour_micro = price.running_micro;
+            offer.currency.clone_from(&price.currency);
+            terms.check_offer(&offer)?;
+        }
 
         let mut reservation = {
             let _admitting = self.hosting.admitting.lock().await;
@@ -366,6 +376,26 @@ impl Machines {
         }
         self.submit(owned, turn).await
     }
+}
+
+fn start_spend(owned: &Owned) -> Spend {
+    let Price { running_micro, stopped_micro, currency, .. } = &owned.status.price;
+    let mut spend = Spend::new(Payer::Project(owned.project.clone()), SpendKind::Machine, &owned.name);
+    spend.rent(currency, running_micro.saturating_sub(*stopped_micro));
+    spend
+}
+
+/// Only what a machine costs more is not committed yet, but its whole price is approved. `None` if it costs no more.
+fn resize_spend(user: &str, owned: &Owned, currency: &str, running_micro: u64) -> Option<Spend> {
+    let before_micro = owned.status.price.running_micro;
+    if running_micro <= before_micro {
+        return None;
+    }
+
+    let mut spend = Spend::of(&Owner { user, project: &owned.project }, SpendKind::Machine, &owned.name);
+    spend.rent(currency, running_micro - before_micro);
+    spend.add_cost(CostEstimate::hourly(currency, before_micro));
+    Some(spend)
 }
 
 fn check_idle(owned: &Owned) -> Result<(), ApiError> {

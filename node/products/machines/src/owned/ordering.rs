@@ -12,7 +12,7 @@ use futures::future::join_all;
 use node_api::access::Owner;
 use node_api::machines::{NewMachine, RentedMachine};
 use node_api::problem::{ApiError, Code};
-use node_api::quotes::{QuoteView, QuotedAction, QuotedOffer, RecurringCharge, RecurringKind};
+use node_api::quotes::QuotedOffer;
 use node_api::spending::SpendKind;
 use node_api::time::now;
 use node_tasks::spending::Spend;
@@ -177,26 +177,6 @@ impl Machines {
         let detail = format!("project {project} already has a machine {name}, which is {}", other.state().name());
         let hint = format!("See `causeway machine status {name}`. Delete it, or choose another name.");
         Err(ApiError::new(Code::Conflict, detail).hint(hint))
-    }
-
-    /// Quotes the machine that [`Self::create`] would order.
-    pub(crate) async fn quote(
-        &self,
-        action: QuotedAction,
-        owner: &Owner<'_>,
-        new: &NewMachine,
-    ) -> Result<QuoteView, ApiError> {
-        let RentedMachine { region, pool, price_hour_micro, currency, .. } =
-            self.create(owner, new, None, true).await?;
-
-        let mut spend = Spend::of(owner, SpendKind::Machine, &new.name);
-        spend.rent(&currency, price_hour_micro);
-        let mut estimate = self.parts.negotiation.estimate(&spend).await;
-        estimate.expected.clone_from(&spend.costs);
-
-        let offer = QuotedOffer { region, pool, hour_micro: price_hour_micro, currency, held_for_s: 0 };
-        let recurring = RecurringCharge::of(RecurringKind::Machine, &spend.costs).into_iter().collect();
-        Ok(QuoteView::new(action, estimate, Some(offer), recurring))
     }
 
     /// Keeps the offers that cost no more than the quoted one, with those of its pool first.

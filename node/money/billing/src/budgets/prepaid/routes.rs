@@ -7,7 +7,7 @@ use crate::rows::detached;
 use crate::service::internal;
 use consensus_billing::prepaid::Holder;
 use node_api::access::Permission::Cost;
-use node_api::billing::prepaid::{CreditLimit, NewVoucher, PrepaidView, TopUp, VoucherView};
+use node_api::billing::prepaid::{CreditLimit, NewVoucher, PrepaidView, TopUp, VoucherTotal, VoucherView};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::ApiError;
 use node_http::caller::Caller;
@@ -23,6 +23,7 @@ pub(crate) fn router() -> OpenApiRouter<AppState> {
         limit => Region(Settle),
         top_up => Region(Settle),
         vouchers => AnyProject(Cost),
+        voucher_totals => AnyProject(Cost),
         grant => Region(Settle),
         revoke => Region(Settle),
     ]
@@ -133,6 +134,19 @@ async fn vouchers(
     let mut views: Vec<VoucherView> = shown.into_iter().flat_map(|(_, vouchers)| vouchers).collect();
     views.sort_by_cached_key(order);
     Ok(Json(page.cut(views, order)))
+}
+
+/// Lists the totals of the vouchers that this region has granted or holds, by issuer, seller and currency.
+#[utoipa::path(get, path = "/v1/vouchers:totals", tag = "prepaid", params(PrepaidQuery),
+    responses((status = 200, description = "A page", body = Page<VoucherTotal>)))]
+async fn voucher_totals(
+    Service(budgets): Service<Budgets>,
+    caller: Caller,
+    Query(query): Query<PrepaidQuery>,
+) -> Result<Json<Page<VoucherTotal>>, ApiError> {
+    let (page, shown) = budgets.select(&caller, &query, "voucher totals").await?;
+    let totals = VoucherTotal::of(shown.iter().flat_map(|(_, vouchers)| vouchers));
+    Ok(Json(page.cut(totals, |it| format!("{}\0{}\0{}", it.issuer, it.seller, it.currency))))
 }
 
 /// Grants a voucher to a buyer region or a project. Repeating it changes nothing.
