@@ -52,14 +52,7 @@ function refuseRequests() {
     const { pathname } = new URL(request.url);
 
     // These change nothing, and are not the request of a form.
-    if (/\/watch$|:(validate|preview|inspect)$|(versions|snapshots):estimate$/.test(pathname))
-      return fetchFromRing(request);
-
-    // A resize is submitted only after its dry run, which returns the machine.
-    if (request.method === 'PATCH' && request.url.includes('dry_run=true')) {
-      const { items } = await (await fetchFromRing('/v1/machines')).json();
-      return Response.json(items[0]);
-    }
+    if (/\/watch$|:(validate|preview|inspect)$|versions:estimate$/.test(pathname)) return fetchFromRing(request);
 
     // Each refusal makes the page read everything again.
     if (request.method === 'GET' && pathname !== node.reads) {
@@ -143,7 +136,7 @@ async function enter(page, { id, name, type }, value = VALUES[name] ?? VALUES[ty
 }
 
 async function expectRefusals(page, entry: Form) {
-  const { open, prepare, fill = {}, choose = [], reads, quoted, dryRun, unmarked } = entry;
+  const { open, prepare, fill = {}, choose = [], reads, quoted, unmarked } = entry;
 
   await prepare?.(page);
   if (open) await page.locator(`main button:has(> :text-is("${open}")):enabled`).first().dispatchEvent('click');
@@ -153,7 +146,6 @@ async function expectRefusals(page, entry: Form) {
   for (const field of fields)
     if (field.isMissing || field.name in fill || choose.includes(field.name))
       await enter(page, field, fill[field.name]);
-  if (dryRun) await form.waitForSelector('[aria-live] .facts');
 
   const expectShown = async (field, id?) => {
     const often = { message: `the refusal of ${field}`, intervals: [20] };

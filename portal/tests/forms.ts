@@ -16,8 +16,6 @@ export interface Form {
   reads?: string;
   /** Whether it asks for a quote by itself. */
   quoted?: boolean;
-  /** Whether it can be submitted only after the response to a dry run. */
-  dryRun?: boolean;
   /** Whether its refusals concern a file's cells or a search, and so mark no field. */
   unmarked?: boolean;
 }
@@ -41,7 +39,6 @@ export const SAMPLES = {
   'credit/scores/sample/history': [{ points: -1 }],
   datasets: [{ project, stored_in: [HOME, 'dalian'], one_copy: { cause: 'unconfirmed' } }],
   'datasets/sample/copies': {},
-  'datasets/sample/estimate': {},
   'elastic-pools': [{}],
   groups: [{}],
   guests: [{}],
@@ -66,7 +63,6 @@ export const SAMPLES = {
   roles: [{ name: 'reader', permissions: ['view'] }],
   secrets: [{}],
   'services/sample': { project, state: 'ready' },
-  'services/sample/estimate': {},
   'services/sample/keys': [],
   [`tasks/${RUNNING}`]: { ...here, id: RUNNING, state: 'running', reason: { code: 'budget_exceeded' } },
   [`tasks/${RUNNING}/purchase`]: { max_runtime_s: 3600 },
@@ -140,7 +136,7 @@ export const FORMS: Record<string, Form[]> = {
     { at: '/billing/approvals', open: 'Require approval' },
     { at: '/billing/approvals', open: 'Edit' },
   ],
-  'billing/Bookings': [{ at: '/billing/bookings', open: 'Extend' }],
+  'billing/Bookings': [{ at: '/billing/bookings', open: 'Extend', quoted: true }],
   'billing/BookingOffers': [
     { at: '/billing/bookings', prepare: searchOffers, open: 'Book', quoted: true },
     { at: '/billing/bookings', reads: '/v1/booking-offers', unmarked: true },
@@ -171,9 +167,9 @@ export const FORMS: Record<string, Form[]> = {
   'resources/identifiers/IdentifierForm': [{ at: '/resources/identifiers/new' }],
   'resources/machines/Order': [
     { at: '/resources/machines', open: 'Create a machine', quoted: true },
-    { at: '/resources/machines', open: 'Resize', fill: { cores: '2' }, dryRun: true },
+    { at: '/resources/machines', open: 'Resize', fill: { cores: '2' }, quoted: true },
   ],
-  'resources/machines/Provision': [{ at: '/resources/machines', open: 'Provision directly' }],
+  'resources/machines/Provision': [{ at: '/resources/machines', open: 'Provision directly', quoted: true }],
   'resources/machines/Terms': [{ at: `/resources/pools/${HOME}/gpus`, open: 'Edit' }],
 
   'supply/credit/Appeals': [
@@ -211,16 +207,15 @@ export const FORMS: Record<string, Form[]> = {
   'tasks/storage/DeleteResults': [{ at: `/tasks/${FAILED}`, open: 'Delete results' }],
   'tasks/datasets/Copies': [{ at: '/tasks/datasets?project=default', open: 'Add second copy' }],
   'tasks/datasets/Datasets': [
-    { at: '/tasks/datasets?project=default', open: 'Copy to…' },
+    { at: '/tasks/datasets?project=default', open: 'Copy to…', quoted: true },
     { at: '/tasks/datasets?project=default', open: 'Remove' },
   ],
   'tasks/datasets/UploadDataset': [{ at: '/tasks/datasets?project=default', open: 'Upload dataset' }],
   'tasks/services/Keys': [{ at: '/tasks/services/sample?project=default', open: 'Create key' }],
-  'tasks/services/ServicePage': [{ at: '/tasks/services/sample?project=default', open: 'Scale' }],
+  'tasks/services/ServicePage': [{ at: '/tasks/services/sample?project=default', open: 'Scale', quoted: true }],
   'tasks/storage/Volumes': [
     { at: '/tasks/volumes?project=default', open: 'Create volume', quoted: true },
-    { at: '/tasks/volumes?project=default', open: 'Resize' },
-    { at: '/tasks/volumes?project=default', open: 'Protect' },
+    { at: '/tasks/volumes?project=default', open: 'Resize', quoted: true },
   ],
   'tasks/workspaces/Start': [{ at: '/tasks/workspaces?project=default', open: 'Start', quoted: true }],
   'tasks/workspaces/Workspaces': [

@@ -75,6 +75,7 @@ test('a remainder that is too small to pay is carried forward, in units of the c
     received_micro: 0,
     paid_micro: 0,
     net_micro: 500_000,
+    due_micro: 500_000,
     overdue_micro: 0,
   }));
   await page.route('**/v1/partner-balances?*', (route) => route.fulfill({ json: { items } }));
@@ -178,33 +179,23 @@ test("finance sets a partner's margin and records an advance", async ({ page }) 
   await expect(page.getByRole('region', { name: 'Account' })).toContainText('850.00 CNY');
 });
 
-test("the price list uses a server class's own price, and leaves out a pool without one", async ({ page }) => {
+test("the price list has the node's prices of each server class, and leaves out a pool without one", async ({
+  page,
+}) => {
   const pool = (await call('GET', '/v1/pools')).items.find((one) => one.classes[0]?.chip_model);
   const [first] = pool.classes;
-  const price = { cpu_core_hour_micro: 0, memory_gib_hour_micro: 0, chip_hour_micro: 0, storage_tib_hour_micro: 0 };
-  const class_prices = { [first.name]: { ...price, server_hour_micro: 77_000 * first.per_server.chip_milli } };
+  expect(pool.unit_hour_micro[first.name]).toBe(pool.chip_hour_micro);
+  expect(pool.default_hour_micro[first.name]).toBeGreaterThan(pool.chip_hour_micro);
+
+  const prices = { unit_hour_micro: { [first.name]: 77e6 }, default_hour_micro: { [first.name]: 78.2e6 } };
   const items = [
-    { ...pool, classes: [first], class_prices },
+    { ...pool, classes: [first], ...prices },
     { ...pool, name: 'unpriced', unpriced: true, cordoned: true },
   ];
   await page.route('**/v1/pools?*', (route) => route.fulfill({ json: { items } }));
   await openAs(page, 'finance', '/resources');
   await expect(page.locator('tbody tr')).toHaveText([new RegExp(`77\\.00 ${pool.currency}`)]);
-});
-
-test('the price list prices the amounts that a task gets by default, as an offer does', async ({ page }) => {
-  const pool = (await call('GET', '/v1/pools')).items.find((one) => one.classes[0]?.chip_model);
-  const [first] = pool.classes;
-  const price = { chip_hour_micro: 20_000_000, cpu_core_hour_micro: 100_000, memory_gib_hour_micro: 0 };
-  // The smaller server has 12.5 cores for each chip, so a task gets 12 on either.
-  const classes = [100, 128].map((cores) => ({
-    ...first,
-    name: `c${cores}`,
-    per_server: { ...first.per_server, chip_milli: 8000, cpu_milli: cores * 1000 },
-  }));
-  await page.route('**/v1/pools?*', (route) => route.fulfill({ json: { items: [{ ...pool, ...price, classes }] } }));
-  await openAs(page, 'finance', '/resources');
-  await expect(page.getByText(`21.20 ${pool.currency} with cores and memory`, { exact: true })).toBeVisible();
+  await expect(page.getByText(`78.20 ${pool.currency} with cores and memory`, { exact: true })).toBeVisible();
 });
 
 test("the analysis exports the node's figures as CSV", async ({ page }) => {

@@ -27,6 +27,7 @@ test('a machine is provisioned in a manual pool, and deleted', async ({ page }) 
   await call('POST', '/v1/pool-form', { ...form, classes: [{ servers: '1', cores: '8', memory: '32G' }] });
   await openAs(page, 'operator', '/resources/machines');
   await page.getByRole('button', { name: 'Provision directly' }).click();
+  await expect(page.getByRole('dialog')).toContainText('Costs at most 4.80 CNY a day.');
   await fillDialog(page, 'Provision directly');
   const machines = page.getByRole('group', { name: 'Machines', exact: true });
   await expect(machines).toContainText('Creating');
@@ -35,7 +36,10 @@ test('a machine is provisioned in a manual pool, and deleted', async ({ page }) 
   await expect(page.getByText('There are no machines')).toBeVisible();
 });
 
-test('a machine is created at the price shown, stopped and deleted', async ({ page }) => {
+test('a machine is created at the price shown, resized, stopped, started and deleted', async ({
+  page,
+  expectedErrors,
+}) => {
   const form = { pool: 'vms', backend: 'fake', currency: 'CNY', core_price: '0.1' };
   await call('POST', '/v1/pool-form', { ...form, classes: [{ servers: '1', cores: '8', memory: '32G' }] });
 
@@ -51,9 +55,31 @@ test('a machine is created at the price shown, stopped and deleted', async ({ pa
 
     const row = page.getByRole('group', { name: 'Machines', exact: true }).getByRole('row', { name: /box/ });
     await expect(row).toContainText('causeway ssh box');
+
+    await row.getByRole('button', { name: 'Resize' }).click();
+    await dialog.getByRole('button', { name: 'Resize' }).click();
+    await expect(dialog).toContainText('Enter a new size.');
+    await dialog.getByLabel('Cores').fill('5');
+    await expect(dialog).toContainText('Costs at most 12.00 CNY a day.');
+
+    // The price doubles while it is shown.
+    expectedErrors.push(/\/v1\/machines\/\w+\?quote=/);
+    cli(['pool', 'change', 'vms', '--core-price', '0.2']);
+    const resized = () => call('PATCH', '/v1/machines/box?dry_run=true', { cpu_milli: 5000 });
+    await expect.poll(resized).toMatchObject({ price_hour_micro: 1e6 });
+    await dialog.getByRole('button', { name: 'Resize' }).click();
+    await expect(dialog).toContainText('Costs at most 24.00 CNY a day.');
+    expect((await call('GET', '/v1/machines/box')).size.cpu_milli).not.toBe(5000);
+    await fillDialog(page, 'Resize');
+
     await row.getByRole('button', { name: 'Stop' }).click();
     await fillDialog(page, 'Stop');
     await expect(row.locator('.status')).toHaveText('Stopped');
+
+    await row.getByRole('button', { name: 'Start' }).click();
+    await expect(dialog).toContainText('Costs at most 24.00 CNY a day.');
+    await fillDialog(page, 'Start');
+    await expect(row).toContainText('causeway ssh box');
 
     await row.getByRole('button', { name: 'Delete' }).click();
     await fillDialog(page, 'Delete');

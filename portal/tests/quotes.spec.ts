@@ -1,5 +1,8 @@
 // The price that the user confirms is that of what starts.
-import { expect, openAs, submit, test, unfold } from './fixtures';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { roundedUp } from '../src/features/billing/currency';
+import { expect, fillDialog, openAs, submit, test, unfold } from './fixtures';
 import { call, cli, HOME } from './ring';
 
 const button = (within, name) => within.getByRole('button', { name, exact: true });
@@ -95,4 +98,111 @@ test('the price of a workspace with a placement includes its home', async ({ pag
   } finally {
     await call('PUT', '/v1/tariffs/standard', { text });
   }
+});
+
+/** Confirms the open dialog, and checks that its request names a quote. */
+async function confirmQuoted(page, label) {
+  const sent = page.waitForRequest(/[?&]quote=/);
+  await fillDialog(page, label);
+  await sent;
+}
+
+test('a volume does not grow at a price that rose after its quote', async ({ page, expectedErrors }) => {
+  const { text } = await call('GET', '/v1/tariffs/standard');
+  const setPrice = (price) =>
+    call('PUT', '/v1/tariffs/standard', { text: text.replace('[price]', `[price]\nstorage_gib_day = ${price}`) });
+  const dialog = page.getByRole('dialog');
+  expectedErrors.push(/\/v1\/volumes\/grown\?quote=/);
+
+  await setPrice(24);
+  await call('POST', '/v1/volumes', { name: 'grown', size_bytes: 2 ** 27 });
+  try {
+    await openAs(page, 'admin', '/tasks/volumes?project=default');
+    await button(page, 'Resize').click();
+    await dialog.getByLabel('Size').fill('0.25');
+    await expect(fact(dialog, 'Price per hour')).toHaveText('0.25 CNY');
+
+    await setPrice(48);
+    await button(dialog, 'Resize').click();
+    await expect(fact(dialog, 'Price per hour')).toHaveText('0.50 CNY');
+    expect(await call('GET', '/v1/volumes/grown')).toMatchObject({ size_bytes: 2 ** 27 });
+
+    await confirmQuoted(page, 'Resize');
+    expect(await call('GET', '/v1/volumes/grown')).toMatchObject({ size_bytes: 2 ** 28, price_hour_micro: 500_000 });
+  } finally {
+    await call('DELETE', '/v1/volumes/grown');
+    await call('PUT', '/v1/tariffs/standard', { text });
+  }
+});
+
+test('a booking is extended at the quote for the added time', async ({ page }) => {
+  const from = new Date(Date.now() + 30 * 86_400_000).toISOString().replace(/T.*/, 'T12:00:00Z');
+  const offers = await call('GET', `/v1/booking-offers?region=${HOME}&from=${from}`);
+  const { pool, class: serverClass, currency, price_hour_micro } = offers.items.find((one) => one.price_hour_micro > 0);
+  const order = { name: 'longer', region: HOME, pool, class: serverClass, servers: 1, from, duration_s: 86_400 };
+  const { terms } = await call('POST', '/v1/bookings', { ...order, currency, price_hour_micro_max: price_hour_micro });
+  const until = Date.parse(terms.until) + 86_400_000;
+
+  try {
+    await openAs(page, 'admin', '/billing/bookings');
+    await button(page.getByRole('row', { name: /^longer/ }), 'Extend').click();
+    const local = await page.evaluate((time) => new Date(time).toLocaleString('sv-SE').slice(0, 16), until);
+    await page.getByLabel('New end').fill(local.replace(' ', 'T'));
+    await expect(page.getByRole('dialog')).toContainText(`${roundedUp(24 * price_hour_micro, currency)} in total`);
+
+    await confirmQuoted(page, 'Extend');
+    expect(Date.parse((await call('GET', '/v1/bookings/longer')).terms.until)).toBe(until);
+  } finally {
+    await call('POST', '/v1/bookings/longer/cancel');
+  }
+});
+
+test('a service is scaled, restarted and rolled back at its quote, which holds for no other change', async ({
+  page,
+}) => {
+  const path = '/v1/services/quoted';
+  const run = 'exec python3 -m http.server "$PORT" --bind 127.0.0.1';
+  const isReady = (version) =>
+    expect.poll(() => call('GET', path), { timeout: 90_000 }).toMatchObject({ state: 'ready', version });
+  const dialog = page.getByRole('dialog');
+  await call('PUT', path, { name: 'quoted', run, resources: { cpu: 1, memory: '256Mi' }, service: { ready: '/' } });
+
+  try {
+    const { id, costs } = await call('POST', `${path}/scale:quote`, { min_replicas: 1, max_replicas: 3 });
+    const larger = call('POST', `${path}/scale?quote=${id}`, { min_replicas: 1, max_replicas: 4 });
+    await expect(larger).rejects.toThrow('plan_changed');
+    const price = `${roundedUp(costs[0].day_micro, costs[0].currency)} a day`;
+
+    await isReady(1);
+    await openAs(page, 'admin', '/tasks/services/quoted?project=default');
+    await button(page, 'Scale').click();
+    await dialog.getByLabel('Most replicas').fill('3');
+    await expect(dialog).toContainText(price);
+    await confirmQuoted(page, 'Scale');
+
+    await button(page, 'Restart').click();
+    await expect(dialog).toContainText(price);
+    await confirmQuoted(page, 'Restart');
+    await isReady(2);
+
+    await button(page, 'Roll back').click();
+    await expect(dialog).toContainText(price);
+    await confirmQuoted(page, 'Roll back');
+    expect(await call('GET', path)).toMatchObject({ version: 1, spec: { max_replicas: 3 } });
+  } finally {
+    await page.goto('about:blank');
+    await call('DELETE', path);
+  }
+});
+
+test('a dataset is copied at its quote', async ({ page }, { outputDir }) => {
+  mkdirSync(outputDir, { recursive: true });
+  writeFileSync(join(outputDir, 'words.txt'), 'quoted');
+  cli(['data', 'put', 'copied', outputDir]);
+
+  await openAs(page, 'admin', '/tasks/datasets?project=default');
+  await button(page.getByRole('row', { name: /^copied/ }), 'Copy to…').click();
+  await page.getByRole('dialog').getByLabel('Region').click();
+  await page.keyboard.press('Enter');
+  await confirmQuoted(page, 'Copy');
 });

@@ -1,6 +1,7 @@
 // A write goes to the project that is shown, and a creation replaces nothing.
+import { readFileSync } from 'node:fs';
 import { expect, fillDialog, openAs, test } from './fixtures';
-import { call, HOME } from './ring';
+import { call, HOME, node } from './ring';
 
 const button = (within, name) => within.getByRole('button', { name, exact: true });
 const secrets = async (project) => (await call('GET', '/v1/secrets', undefined, HOME, project)).items;
@@ -34,22 +35,30 @@ test('a link to a project that is not allowed does not lead to another', async (
   await expect(button(page, 'Get offers')).toBeVisible();
 });
 
-test("a new service does not replace a colleague's", async ({ page }) => {
+test("a new service does not replace a colleague's", async ({ page, expectedErrors }) => {
   const path = '/v1/services/web';
-  await call('PUT', path, { name: 'web', run: 'sleep 600', service: { replicas: '0..1' } }, HOME, 'browser');
+  const dialog = page.getByRole('dialog');
+  expectedErrors.push(/412/);
+  await openAs(page, 'submitter', '/tasks/new?kind=service');
+  await button(page, 'See the price').click();
+  await expect(button(dialog, 'Start service')).toBeEnabled();
 
+  // The colleague takes the name while the price is shown.
+  await call('PUT', path, { name: 'web', run: 'sleep 600', service: { replicas: '0..1' } }, HOME, 'browser');
   try {
-    await openAs(page, 'submitter', '/tasks/new?kind=service');
-    await button(page, 'See the price').click();
-    const dialog = page.getByRole('dialog');
-    await expect(dialog).toContainText('web exists already');
-    await expect(button(dialog, 'Start service')).toBeDisabled();
+    await button(dialog, 'Start service').click();
+    await expect(dialog).toContainText('service "web" in project browser exists already, and is unchanged');
+    expect(await call('GET', path, undefined, HOME, 'browser')).toMatchObject({ version: 1 });
   } finally {
     await call('DELETE', path, undefined, HOME, 'browser');
   }
 });
 
-test('a secret, a budget and an approval rule are replaced only from their rows', async ({ page }) => {
+test('a secret, a budget, a tariff and an approval rule are replaced only from their rows', async ({
+  page,
+  expectedErrors,
+}) => {
+  expectedErrors.push(/412/);
   await call('POST', '/v1/projects', { name: 'taken' });
   await call('PUT', '/v1/secrets/KEY', { value: 'one' }, HOME, 'taken');
   await call('PUT', '/v1/budgets/taken/CNY/month', { limit_micro: 5e6, hard: true });
@@ -77,6 +86,13 @@ test('a secret, a budget and an approval rule are replaced only from their rows'
   await fillDialog(page, 'Replace', { Value: 'two' });
   expect(await secrets('taken')).toMatchObject([{ updated_by: expect.stringContaining('test-admin') }]);
 
+  const { text } = await call('GET', '/v1/tariffs/standard');
+  await page.goto('/billing/tariffs');
+  await button(page, 'Add tariff').click();
+  await dialog.getByRole('textbox').fill(`# replaced\n${text}`);
+  await expectRefused('Save', {});
+  expect(await call('GET', '/v1/tariffs/standard')).toMatchObject({ text });
+
   await page.goto('/billing/approvals');
   await button(page, 'Require approval').click();
   await dialog.getByLabel('Project').fill('taken');
@@ -87,4 +103,27 @@ test('a secret, a budget and an approval rule are replaced only from their rows'
   await fillDialog(page, 'Save', { Above: '9' });
   await expect(row).toContainText('9.00 CNY');
   await call('DELETE', '/v1/approval-thresholds/taken/CNY');
+});
+
+test('of many creations at once, exactly one succeeds', async ({ page }) => {
+  await call('POST', '/v1/projects', { name: 'raced' });
+  const { url, api_key_file } = node();
+  const Authorization = `Bearer ${readFileSync(api_key_file, 'utf8').trim()}`;
+  const create = async (path, data, condition = '*') => {
+    const headers = { Authorization, 'X-Project': 'raced', 'If-None-Match': condition };
+    return (await page.request.put(`${url}/v1/${path}`, { headers, data })).status();
+  };
+
+  const bodies = {
+    'secrets/KEY': { value: 'one' },
+    'budgets/raced/CNY/month': { limit_micro: 5e9, hard: false },
+    'approval-thresholds/raced/CNY': { above_micro: 5e12 },
+    'services/web': { name: 'web', run: 'sleep 600', service: { replicas: '0..1' } },
+  };
+  for (const [path, data] of Object.entries(bodies)) {
+    expect(await create(path, data, '"1"'), path).toBe(400);
+    const statuses = await Promise.all([1, 2, 3, 4].map(() => create(path, data)));
+    expect(statuses.toSorted(), path).toEqual([200, 412, 412, 412]);
+    await call('DELETE', `/v1/${path}`, undefined, HOME, 'raced');
+  }
 });

@@ -33,10 +33,18 @@ test("a workspace's cost goes to each user who started it, and not to a new one 
     (await call('GET', '/v1/receipts?project=shared')).items.filter(({ kind }) => kind === 'task');
   await expect.poll(receipts).toMatchObject([{ state: 'confirmed' }, { state: 'confirmed' }]);
 
-  // The ring has closed the current month, so the runs are charged to the one that is open.
-  const statements = (await call('GET', '/v1/statements?state=open')).items;
-  const { period } = statements.find(({ buyer, provider }) => buyer === HOME && provider === HOME);
-  await page.goto(`/cost?project=shared&by=user&month=${period}`);
+  // The ring has closed the current month early, so the runs are charged to the next one, which the menu then has.
+  await page.goto('/cost?project=shared&by=user');
+  await page.getByRole('combobox', { name: 'Month' }).click();
+  const { period } = (await call('GET', '/v1/statements?state=open')).items.find(
+    ({ buyer, provider }) => buyer === HOME && provider === HOME,
+  );
+  const month = new Date(`${period}-01`).toLocaleDateString('en-US', {
+    year: 'numeric',
+    month: 'long',
+    timeZone: 'UTC',
+  });
+  await page.locator('.ant-select-item-option', { hasText: month }).click();
   const charged = Object.fromEntries((await costs()).map(({ user, cost }) => [user, exact(cost.amount_micro, 'CNY')]));
   for (const user of ['operator', 'test-admin'])
     await expect(page.getByRole('row', { name: user }).getByTitle(charged[user])).toBeVisible();
@@ -85,6 +93,9 @@ test("the spend of a project and its share are the node's totals, not sums of th
   const period = { name: '2027-01-01', start: '2027-01-01T00:00:00Z', end: '2027-01-02T00:00:00Z' };
   await page.route('**/v1/reports/cost?*', (route) => {
     const query = new URL(route.request().url()).searchParams;
+    if (query.has('except_region'))
+      return route.fulfill({ json: { items: [{ period, group: {}, amount_micro: 75e6, currency: 'CNY' }] } });
+
     const amount = !query.has('total') ? 1 : query.has('by') ? 30 : query.has('region') ? 45 : 120;
     const group = query.has('by') ? { [query.get('by')]: 'speech' } : {};
     return route.fulfill({ json: { items: [{ period, group, amount_micro: amount * 1e6, currency: 'CNY' }] } });
@@ -93,4 +104,16 @@ test("the spend of a project and its share are the node's totals, not sums of th
   await openAs(page, 'finance', '/billing');
   await expect(page.getByRole('row', { name: /^speech/ })).toHaveText(/25(\.0)?%30\.00 CNY/);
   await expect(page.locator('.stat', { hasText: 'Use of own pools' })).toContainText('45.00 CNY');
+  await expect(page.locator('.stat', { hasText: 'Bought from other regions' })).toContainText('75.00 CNY');
+});
+
+test("what is receivable and payable are the node's totals", async ({ page }) => {
+  const balances = (await call('GET', '/v1/partner-balances')).items;
+  expect(balances.map((one) => one.due_micro + one.advance_micro)).toEqual(balances.map((one) => one.net_micro));
+
+  const items = [{ currency: 'CNY', receivable_micro: 123e6, payable_micro: 45e6 }];
+  await page.route('**/v1/partner-balances:totals?*', (route) => route.fulfill({ json: { items } }));
+  await openAs(page, 'finance', '/billing');
+  await expect(page.locator('.stat', { hasText: 'Receivable' })).toContainText('123.00 CNY');
+  await expect(page.locator('.stat', { hasText: 'Payable' })).toContainText('45.00 CNY');
 });

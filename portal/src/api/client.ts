@@ -43,6 +43,9 @@ export async function body<T>(call: Promise<{ data?: T }>): Promise<T> {
   return (await call).data as T;
 }
 
+/** The header with which a `PUT` creates, and is refused if the object exists. */
+export const CREATE_ONLY = { 'If-None-Match': '*' } as const;
+
 /** Query options for data that changes without an event on `/v1/watch`. */
 export const POLL = { refetchInterval: 5000 } as const;
 

@@ -340,6 +340,14 @@ export interface paths {
 		};
 		post: operations["bookings_extend"];
 	};
+	"/v1/bookings/{booking}/extend:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_booking_extension"];
+	};
 	"/v1/bookings:estimate": {
 		parameters: {
 			query?: never;
@@ -613,6 +621,14 @@ export interface paths {
 		};
 		put: operations["datasets_copy"];
 		delete: operations["datasets_delete_copy"];
+	};
+	"/v1/datasets/{dataset}/copy:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_copy"];
 	};
 	"/v1/datasets/{dataset}/declassify": {
 		parameters: {
@@ -1056,6 +1072,14 @@ export interface paths {
 		delete: operations["machines_delete"];
 		patch: operations["machines_resize"];
 	};
+	"/v1/machines/{machine}/resize:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_machine_resize"];
+	};
 	"/v1/machines/{machine}/restart": {
 		parameters: {
 			query?: never;
@@ -1071,6 +1095,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["machines_start"];
+	};
+	"/v1/machines/{machine}/start:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_machine_start"];
 	};
 	"/v1/machines/{machine}/stop": {
 		parameters: {
@@ -1258,6 +1290,14 @@ export interface paths {
 		};
 		post: operations["operations_look"];
 	};
+	"/v1/operations:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_operation"];
+	};
 	"/v1/order-templates": {
 		parameters: {
 			query?: never;
@@ -1349,6 +1389,14 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["settlement_balances"];
+	};
+	"/v1/partner-balances:totals": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["settlement_balance_totals"];
 	};
 	"/v1/partners": {
 		parameters: {
@@ -2220,6 +2268,14 @@ export interface paths {
 		};
 		post: operations["services_restart"];
 	};
+	"/v1/services/{service}/restart:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_service_restart"];
+	};
 	"/v1/services/{service}/rollback": {
 		parameters: {
 			query?: never;
@@ -2228,6 +2284,14 @@ export interface paths {
 		};
 		post: operations["services_rollback"];
 	};
+	"/v1/services/{service}/rollback:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_service_rollback"];
+	};
 	"/v1/services/{service}/scale": {
 		parameters: {
 			query?: never;
@@ -2235,6 +2299,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["services_scale"];
+	};
+	"/v1/services/{service}/scale:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_service_scale"];
 	};
 	"/v1/services/{service}/traffic": {
 		parameters: {
@@ -2897,6 +2969,14 @@ export interface paths {
 		};
 		post: operations["volumes_relocate"];
 	};
+	"/v1/volumes/{volume}/resize:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_volume_resize"];
+	};
 	"/v1/volumes/{volume}/restrictions": {
 		parameters: {
 			query?: never;
@@ -2912,6 +2992,14 @@ export interface paths {
 			path?: never;
 		};
 		patch: operations["volumes_configure_snapshots"];
+	};
+	"/v1/volumes/{volume}/snapshot-settings:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_snapshot_settings"];
 	};
 	"/v1/volumes/{volume}/snapshots": {
 		parameters: {
@@ -2938,6 +3026,14 @@ export interface paths {
 		};
 		post: operations["estimates_volume"];
 	};
+	"/v1/volumes:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_volume"];
+	};
 	"/v1/vouchers": {
 		parameters: {
 			query?: never;
@@ -2954,6 +3050,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["prepaid_revoke"];
+	};
+	"/v1/vouchers:totals": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["prepaid_voucher_totals"];
 	};
 	"/v1/watch": {
 		parameters: {
@@ -3412,6 +3516,11 @@ export interface components {
 			size_bytes: number;
 			volumes?: string[];
 			warnings?: string[];
+		};
+		BalanceTotal: {
+			currency: string;
+			payable_micro: number;
+			receivable_micro: number;
 		};
 		BalanceView: {
 			account: string;
@@ -4045,6 +4154,9 @@ export interface components {
 			region: string;
 			size_bytes?: number;
 		};
+		DatasetCopyTarget: {
+			region: string;
+		};
 		DatasetCopyView: {
 			detail?: string | null;
 			done_bytes: number;
@@ -4638,6 +4750,9 @@ export interface components {
 		IncidentCreditView: {
 			items: components["schemas"]["CreditNoteView"][];
 			repeated: number;
+			totals?: {
+				[key: string]: number;
+			};
 		};
 		InputFile: {
 			digest?: components["schemas"]["ContentDigest"] | null;
@@ -5534,6 +5649,15 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_BalanceTotal: {
+			items: {
+				currency: string;
+				payable_micro: number;
+				receivable_micro: number;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_BalanceView: {
 			items: {
 				account: string;
@@ -6222,15 +6346,18 @@ export interface components {
 		};
 		Page_PartnerBalance: {
 			items: {
+				advance_micro?: number;
 				bought_micro: number;
 				claimed_micro: number;
 				currency: string;
+				due_micro?: number;
 				net_micro: number;
 				overdue_micro: number;
 				paid_micro: number;
 				partner: string;
 				received_micro: number;
 				sold_micro: number;
+				unclaimed_micro?: number;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -6368,6 +6495,9 @@ export interface components {
 				class_prices?: {
 					[key: string]: components["schemas"]["ClassPriceView"];
 				};
+				default_hour_micro?: {
+					[key: string]: number;
+				};
 				default_image?: string | null;
 				egress_gib_micro?: number;
 				has_tariff?: boolean;
@@ -6375,6 +6505,9 @@ export interface components {
 				price_warnings?: components["schemas"]["PriceWarning"][];
 				require_chips?: boolean;
 				spot?: components["schemas"]["SpotView"] | null;
+				unit_hour_micro?: {
+					[key: string]: number;
+				};
 				unpriced?: boolean;
 			})[];
 			next_page_token?: string | null;
@@ -6920,6 +7053,20 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_VoucherTotal: {
+			items: {
+				amount_micro: number;
+				currency: string;
+				issuer: string;
+				lapsed_micro: number;
+				left_micro: number;
+				seller: string;
+				used_micro: number;
+				vouchers: number;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_VoucherView: {
 			items: {
 				amount_micro: number;
@@ -7015,15 +7162,18 @@ export interface components {
 			staff?: string[];
 		};
 		PartnerBalance: {
+			advance_micro?: number;
 			bought_micro: number;
 			claimed_micro: number;
 			currency: string;
+			due_micro?: number;
 			net_micro: number;
 			overdue_micro: number;
 			paid_micro: number;
 			partner: string;
 			received_micro: number;
 			sold_micro: number;
+			unclaimed_micro?: number;
 		};
 		PartnerChange: {
 			backends?: string[] | null;
@@ -7463,6 +7613,9 @@ export interface components {
 			class_prices?: {
 				[key: string]: components["schemas"]["ClassPriceView"];
 			};
+			default_hour_micro?: {
+				[key: string]: number;
+			};
 			default_image?: string | null;
 			egress_gib_micro?: number;
 			has_tariff?: boolean;
@@ -7470,6 +7623,9 @@ export interface components {
 			price_warnings?: components["schemas"]["PriceWarning"][];
 			require_chips?: boolean;
 			spot?: components["schemas"]["SpotView"] | null;
+			unit_hour_micro?: {
+				[key: string]: number;
+			};
 			unpriced?: boolean;
 		};
 		Pricing: {
@@ -7783,7 +7939,7 @@ export interface components {
 			costs: components["schemas"]["CostEstimate"][];
 			kind: components["schemas"]["RecurringKind"];
 		};
-		RecurringKind: "home" | "replicas" | "machine" | "datasets";
+		RecurringKind: "home" | "replicas" | "machine" | "volume" | "datasets";
 		RedeemLoginLink: {
 			code: string;
 		};
@@ -7871,6 +8027,10 @@ export interface components {
 			release: number;
 			sha256?: string | null;
 			state: string;
+		};
+		ReleasedHolds: {
+			cancelled: string[];
+			is_partial: boolean;
 		};
 		RentedMachine: {
 			addresses: string[];
@@ -9055,6 +9215,16 @@ export interface components {
 			vote: components["schemas"]["VoteChoice"];
 		};
 		VotingState: "counted" | "probation" | "dormant" | "suspended";
+		VoucherTotal: {
+			amount_micro: number;
+			currency: string;
+			issuer: string;
+			lapsed_micro: number;
+			left_micro: number;
+			seller: string;
+			used_micro: number;
+			vouchers: number;
+		};
 		VoucherView: {
 			amount_micro: number;
 			currency: string;
@@ -10013,7 +10183,9 @@ export interface operations {
 	approvals_set_threshold: {
 		parameters: {
 			query?: never;
-			header?: never;
+			header?: {
+				"If-None-Match"?: string | null;
+			};
 			path: {
 				project: string;
 				currency: string;
@@ -10912,7 +11084,9 @@ export interface operations {
 	};
 	bookings_extend: {
 		parameters: {
-			query?: never;
+			query?: {
+				quote?: string;
+			};
 			header?: never;
 			path: {
 				booking: string;
@@ -10930,6 +11104,43 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["BookingView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	quotes_quote_booking_extension: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				booking: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["BookingExtension"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["QuoteView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -11079,7 +11290,9 @@ export interface operations {
 	budgets_set: {
 		parameters: {
 			query?: never;
-			header?: never;
+			header?: {
+				"If-None-Match"?: string | null;
+			};
 			path: {
 				project: string;
 				currency: string;
@@ -12252,7 +12465,9 @@ export interface operations {
 	};
 	datasets_copy: {
 		parameters: {
-			query?: never;
+			query?: {
+				quote?: string;
+			};
 			header?: never;
 			path: {
 				dataset: string;
@@ -12316,6 +12531,43 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	quotes_quote_copy: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["DatasetCopyTarget"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["QuoteView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	datasets_declassify: {
@@ -14353,6 +14605,7 @@ export interface operations {
 		parameters: {
 			query?: {
 				dry_run?: boolean;
+				quote?: string;
 			};
 			header?: never;
 			path: {
@@ -14371,6 +14624,43 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	quotes_quote_machine_resize: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				machine: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["MachineSize"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["QuoteView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -14427,7 +14717,9 @@ export interface operations {
 	};
 	machines_start: {
 		parameters: {
-			query?: never;
+			query?: {
+				quote?: string;
+			};
 			header?: never;
 			path: {
 				machine: string;
@@ -14445,6 +14737,43 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	quotes_quote_machine_start: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				machine: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["MachineAction"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["QuoteView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -15193,7 +15522,9 @@ export interface operations {
 	};
 	operations_begin: {
 		parameters: {
-			query?: never;
+			query?: {
+				quote?: string;
+			};
 			header?: {
 				"Idempotency-Key"?: string | null;
 			};
@@ -15277,6 +15608,41 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["OperationView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	quotes_quote_operation: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["BeginOperation"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["QuoteView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -15775,6 +16141,33 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["Page_PartnerBalance"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	settlement_balance_totals: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_BalanceTotal"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -19481,6 +19874,8 @@ export interface operations {
 				partner?: string;
 				project?: string;
 				side?: "buyer" | "provider";
+				except_region?: string;
+				top?: number;
 				limit?: number;
 				page_token?: string;
 			};
@@ -19523,6 +19918,8 @@ export interface operations {
 				partner?: string;
 				project?: string;
 				side?: "buyer" | "provider";
+				except_region?: string;
+				top?: number;
 				limit?: number;
 				page_token?: string;
 			};
@@ -19593,6 +19990,8 @@ export interface operations {
 				partner?: string;
 				project?: string;
 				side?: "buyer" | "provider";
+				except_region?: string;
+				top?: number;
 				limit?: number;
 				page_token?: string;
 			};
@@ -19635,6 +20034,8 @@ export interface operations {
 				partner?: string;
 				project?: string;
 				side?: "buyer" | "provider";
+				except_region?: string;
+				top?: number;
 				limit?: number;
 				page_token?: string;
 			};
@@ -19715,11 +20116,13 @@ export interface operations {
 		};
 		requestBody?: never;
 		responses: {
-			204: {
+			200: {
 				headers: {
 					[name: string]: unknown;
 				};
-				content?: never;
+				content: {
+					"application/json": components["schemas"]["ReleasedHolds"];
+				};
 			};
 			400: components["responses"]["E400"];
 			401: components["responses"]["E401"];
@@ -20068,7 +20471,9 @@ export interface operations {
 	secrets_set: {
 		parameters: {
 			query?: never;
-			header?: never;
+			header?: {
+				"If-None-Match"?: string | null;
+			};
 			path: {
 				secret: string;
 			};
@@ -20193,7 +20598,9 @@ export interface operations {
 			query?: {
 				quote?: string;
 			};
-			header?: never;
+			header?: {
+				"If-None-Match"?: string | null;
+			};
 			path: {
 				service: string;
 			};
@@ -20386,7 +20793,9 @@ export interface operations {
 	};
 	services_restart: {
 		parameters: {
-			query?: never;
+			query?: {
+				quote?: string;
+			};
 			header?: never;
 			path: {
 				service: string;
@@ -20421,9 +20830,48 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
-	services_rollback: {
+	quotes_quote_service_restart: {
 		parameters: {
 			query?: never;
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["RestartService"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["QuoteView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	services_rollback: {
+		parameters: {
+			query?: {
+				quote?: string;
+			};
 			header?: never;
 			path: {
 				service: string;
@@ -20458,7 +20906,83 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	quotes_quote_service_rollback: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["RollbackService"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["QuoteView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	services_scale: {
+		parameters: {
+			query?: {
+				quote?: string;
+			};
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ScaleService"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ServiceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	quotes_quote_service_scale: {
 		parameters: {
 			query?: never;
 			header?: never;
@@ -20477,7 +21001,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["ServiceView"];
+					"application/json": components["schemas"]["QuoteView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -21291,7 +21815,9 @@ export interface operations {
 	tariffs_set: {
 		parameters: {
 			query?: never;
-			header?: never;
+			header?: {
+				"If-None-Match"?: string | null;
+			};
 			path: {
 				tariff: string;
 			};
@@ -23273,6 +23799,7 @@ export interface operations {
 		parameters: {
 			query?: {
 				dry_run?: boolean;
+				quote?: string;
 			};
 			header?: never;
 			path?: never;
@@ -23374,7 +23901,9 @@ export interface operations {
 	};
 	volumes_resize: {
 		parameters: {
-			query?: never;
+			query?: {
+				quote?: string;
+			};
 			header?: never;
 			path: {
 				volume: string;
@@ -23483,6 +24012,43 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	quotes_quote_volume_resize: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["VolumeSize"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["QuoteView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	volumes_restrictions: {
 		parameters: {
 			query?: never;
@@ -23514,7 +24080,9 @@ export interface operations {
 	};
 	volumes_configure_snapshots: {
 		parameters: {
-			query?: never;
+			query?: {
+				quote?: string;
+			};
 			header?: never;
 			path: {
 				volume: string;
@@ -23532,6 +24100,43 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["VolumeSnapshotsView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	quotes_quote_snapshot_settings: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["VolumeSnapshotSettings"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["QuoteView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -23679,6 +24284,41 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	quotes_quote_volume: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewVolume"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["QuoteView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	prepaid_vouchers: {
 		parameters: {
 			query?: {
@@ -23767,6 +24407,35 @@ export interface operations {
 			404: components["responses"]["E404"];
 			409: components["responses"]["E409"];
 			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	prepaid_voucher_totals: {
+		parameters: {
+			query?: {
+				project?: string;
+				partner?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_VoucherTotal"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];

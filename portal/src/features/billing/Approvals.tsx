@@ -4,8 +4,7 @@ import { keepPreviousData } from '@tanstack/react-query';
 import { Form, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { choices, useCurrencies, useProjectNames } from '@/api/choices';
-import { api, http, POLL, type Schema } from '@/api/client';
-import { refuseExisting } from '@/api/create';
+import { api, CREATE_ONLY, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -111,18 +110,8 @@ interface Rule {
   amount: number;
 }
 
-function saveRule({ amount, ...path }: Rule): Promise<unknown> {
-  return http.PUT(THRESHOLD, { params: { path }, body: { above_micro: amount } });
-}
-
-async function addRule(rule: Rule): Promise<unknown> {
-  const { project, currency } = rule;
-  await refuseExisting(
-    `${project} · ${currency}`,
-    (query) => http.GET('/v1/approval-thresholds', { params: { query } }),
-    (other) => other.project === project && other.currency === currency,
-  );
-  return saveRule(rule);
+function saveRule({ amount, ...path }: Rule, header = {}): Promise<unknown> {
+  return http.PUT(THRESHOLD, { params: { path, header }, body: { above_micro: amount } });
 }
 
 function RequireApproval(): ReactNode {
@@ -135,7 +124,7 @@ function RequireApproval(): ReactNode {
       description={t.requireEffect}
       initialValues={{ currency }}
       done={t.ruleSaved}
-      onSubmit={addRule}
+      onSubmit={(rule) => saveRule(rule, CREATE_ONLY)}
     >
       <Form.Item name="project" label={common.project} rules={required()}>
         <Select showSearch options={choices(projects)} />

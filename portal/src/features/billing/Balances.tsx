@@ -14,8 +14,8 @@ import { Panel, Stat } from '@/ui/Page';
 import { actionsColumn } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
 import { Status } from '@/ui/Status';
-import { addUp, Totals } from './amounts';
-import { exact, isPayable, round, rounded } from './currency';
+import { Totals } from './amounts';
+import { exact, isPayable, rounded } from './currency';
 import { RecordPayment } from './RecordPayment';
 
 const t = texts({
@@ -44,11 +44,6 @@ const t = texts({
 
 type Balance = Schema['PartnerBalance'];
 
-/** What the partner has to pay, or if negative this region. A payment beyond the invoices is an advance, and no debt. */
-function due(row: Balance): number {
-  return Math.max(0, row.sold_micro - row.received_micro) - Math.max(0, row.bought_micro - row.paid_micro);
-}
-
 function useBalances(): UseQueryResult<Balance[]> {
   return useQuery({
     queryKey: ['partner-balances'],
@@ -58,31 +53,29 @@ function useBalances(): UseQueryResult<Balance[]> {
 }
 
 export function BalanceStats(): ReactNode {
-  const { data } = useBalances();
-  const debts = data?.filter((row) => isPayable(due(row), row.currency));
-  const owed = (sign: number): ReactNode => {
-    const amounts = debts?.map((row) => ({
-      currency: row.currency,
-      amount_micro: Math.max(0, sign * round(due(row), row.currency)),
-    }));
-    return amounts ? <Totals totals={addUp(amounts)} /> : MISSING;
-  };
+  const { data } = useQuery({
+    queryKey: ['all', '/v1/partner-balances:totals'],
+    queryFn: () => allPages((query) => http.GET('/v1/partner-balances:totals', { params: { query } })),
+    ...POLL,
+  });
+  const owed = (field: 'receivable_micro' | 'payable_micro'): ReactNode =>
+    data ? <Totals totals={data.map((row) => ({ currency: row.currency, amount_micro: row[field] }))} /> : MISSING;
+
   return (
     <>
-      <Stat label={t.receivable} value={owed(1)} note={t.invoiced} />
-      <Stat label={t.payable} value={owed(-1)} note={t.invoiced} />
+      <Stat label={t.receivable} value={owed('receivable_micro')} note={t.invoiced} />
+      <Stat label={t.payable} value={owed('payable_micro')} note={t.invoiced} />
     </>
   );
 }
 
-function standing(row: Balance): ReactNode {
-  if (!isPayable(due(row), row.currency)) return <Status tone="success">{t.settled}</Status>;
-  return <Status tone={row.overdue_micro ? 'danger' : 'accent'}>{due(row) > 0 ? t.receivable : t.payable}</Status>;
+function standing({ currency, overdue_micro, due_micro = 0 }: Balance): ReactNode {
+  if (!isPayable(due_micro, currency)) return <Status tone="success">{t.settled}</Status>;
+  return <Status tone={overdue_micro ? 'danger' : 'accent'}>{due_micro > 0 ? t.receivable : t.payable}</Status>;
 }
 
-function net(row: Balance): ReactNode {
-  const { currency } = row;
-  const micro = Math.abs(due(row));
+function net({ currency, due_micro = 0 }: Balance): ReactNode {
+  const micro = Math.abs(due_micro);
   if (micro > 0 && !isPayable(micro, currency))
     return (
       <small className="muted">
@@ -95,10 +88,9 @@ function net(row: Balance): ReactNode {
 
 /** Records the part of a balance that is not paid or claimed yet, rounded as the currency is. */
 function Settle({ balance }: { balance: Balance }): ReactNode {
-  const { partner, currency } = balance;
-  const rest = due(balance) - balance.claimed_micro;
-  if (!isPayable(rest, currency)) return null;
-  const micro = round(Math.abs(rest), currency);
+  const { partner, currency, unclaimed_micro: rest = 0 } = balance;
+  if (rest === 0) return null;
+  const micro = Math.abs(rest);
   return <RecordPayment debt={{ partner, currency, micro, direction: rest > 0 ? 'received' : 'sent' }} />;
 }
 
@@ -128,7 +120,7 @@ export function Balances(): ReactNode {
               },
               { title: common.state, cell: standing },
               { title: t.net, align: 'right', cell: net },
-              figure(t.advance, (row) => Math.abs(row.net_micro - due(row))),
+              figure(t.advance, (row) => Math.abs(row.advance_micro ?? 0)),
               figure(t.overdue, (row) => Math.abs(row.overdue_micro)),
               figure(t.claimed, (row) => Math.abs(row.claimed_micro)),
               figure(t.sold, (row) => row.sold_micro),

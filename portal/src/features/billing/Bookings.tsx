@@ -1,13 +1,14 @@
 import { keepPreviousData } from '@tanstack/react-query';
 import { Form, Input } from 'antd';
 import type { ReactNode } from 'react';
-import { api, http, POLL, type Schema } from '@/api/client';
+import { api, body, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
+import { dateTime } from '@/ui/format';
 import { required } from '@/ui/forms';
 import { reached } from '@/ui/outcomes';
 import { Page, Panel } from '@/ui/Page';
@@ -16,6 +17,7 @@ import { Notice } from '@/ui/states';
 import { usePaging } from '@/ui/url';
 import { BookingOffers, termColumns } from './BookingOffers';
 import { rounded } from './currency';
+import { quoted, QuotedButton, type Quoted } from './QuotedDialog';
 
 const t = texts({
   title: ['Bookings', '算力预订'],
@@ -42,7 +44,11 @@ const t = texts({
     'A task runs on a booking by giving its name in booking.',
     '任务在 booking 中填写预订名称，即可在其上运行。',
   ],
-  extended: ['The extension was accepted', '已受理延期'],
+  extended: [(end: string) => `The booking lasts until ${end}`, (end: string) => `预订将持续至 ${end}`],
+  unanswered: [
+    'The provider has not responded yet. The extension is sent again until it does.',
+    '提供方尚未响应，系统将持续重发延期请求。',
+  ],
 });
 
 const states = enumeration({
@@ -56,30 +62,41 @@ const states = enumeration({
 
 type Booking = Schema['BookingView'];
 
+function extended({ problem, terms }: Booking): string {
+  return problem ? t.unanswered : t.extended(dateTime(terms.until));
+}
+
 function Actions({ booking }: { booking: Booking }): ReactNode {
   const { id, name, project, state, terms, cancellation_fee_micro: fee } = booking;
   const { can } = useAccess();
   const isOpen = ['requested', 'confirmed', 'active'].includes(state);
   if (!isOpen || !(project ? can('machines', project) : can('pools'))) return null;
   const target = { headers: project ? { 'X-Project': project } : undefined, params: { path: { booking: id } } };
+
+  const quoteExtension = async (until: string): Promise<Quoted<Booking>> => {
+    const request = { ...target, body: { until } };
+    const quote = await body(http.POST('/v1/bookings/{booking}/extend:quote', request));
+    return quoted(quote, (query) =>
+      body(http.POST('/v1/bookings/{booking}/extend', { ...request, params: { ...target.params, query } })),
+    );
+  };
+
   return (
     <>
       {project && state !== 'requested' && (
-        <DialogButton<{ until: string }, unknown>
+        <QuotedButton<{ until: string }, Booking>
           label={t.extend}
           title={`${t.extend}: ${name ?? id}`}
           project={project}
           description={t.extendEffect}
           button={IN_ROW}
-          done={t.extended}
-          onSubmit={({ until }) =>
-            http.POST('/v1/bookings/{booking}/extend', { ...target, body: { until: new Date(until).toISOString() } })
-          }
+          done={extended}
+          ask={({ until }) => quoteExtension(new Date(until).toISOString())}
         >
           <Form.Item name="until" label={t.until} rules={required()}>
             <Input type="datetime-local" max="9999-12-31T23:59" />
           </Form.Item>
-        </DialogButton>
+        </QuotedButton>
       )}
       <DialogButton
         danger

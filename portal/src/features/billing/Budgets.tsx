@@ -3,8 +3,7 @@ import { Form, Radio, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { choices, useCurrencies, useProjectNames } from '@/api/choices';
-import { api, http, POLL, type Schema } from '@/api/client';
-import { refuseExisting } from '@/api/create';
+import { api, CREATE_ONLY, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -28,7 +27,6 @@ const t = texts({
   title: ['Budgets', '预算'],
   about: ['Limits on what a project spends, each month or in total.', '按月或按累计总额限制项目的支出。'],
   add: ['Add budget', '添加预算'],
-  budgetOf: [(project: string) => `This budget of ${project}`, (project: string) => `${project} 的这项预算`],
   edit: [(project: string) => `Change the budget of ${project}`, (project: string) => `修改 ${project} 的预算`],
   remove: [(project: string) => `Remove the budget of ${project}?`, (project: string) => `删除 ${project} 的预算？`],
   removeEffect: [
@@ -71,19 +69,9 @@ interface Limit {
 
 const PATH = '/v1/budgets/{project}/{currency}/{span}';
 
-function save({ project, currency, span, amount, kind }: Key & Limit): Promise<unknown> {
+function save({ project, currency, span, amount, kind }: Key & Limit, header = {}): Promise<unknown> {
   const body = { limit_micro: amount, hard: kind === 'hard' };
-  return http.PUT(PATH, { params: { path: { project, currency, span } }, body });
-}
-
-async function add(budget: Key & Limit): Promise<unknown> {
-  const { project, currency, span } = budget;
-  await refuseExisting(
-    t.budgetOf(project),
-    (page) => http.GET('/v1/budgets', { params: { query: { ...page, project } } }),
-    (other) => other.currency === currency && other.span === span,
-  );
-  return save(budget);
+  return http.PUT(PATH, { params: { path: { project, currency, span }, header }, body });
 }
 
 function KindField(): ReactNode {
@@ -103,7 +91,7 @@ export function AddBudget({ project }: { project?: string }): ReactNode {
       button={{ type: 'primary' }}
       initialValues={{ project, currency, span: 'month', kind: 'soft' }}
       done={t.saved}
-      onSubmit={add}
+      onSubmit={(budget) => save(budget, CREATE_ONLY)}
     >
       <div className="fields">
         <Form.Item name="project" label={common.project} rules={required()}>

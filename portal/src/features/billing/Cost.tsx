@@ -4,8 +4,8 @@ import { useQuery, type UseQueryResult } from '@tanstack/react-query';
 import { Segmented } from 'antd';
 import type { ReactNode } from 'react';
 import { Link, useLocation } from 'react-router';
-import { choices, useProjectNames } from '@/api/choices';
-import { body, http, type Schema } from '@/api/client';
+import { choices, useProjectNames, type Choice } from '@/api/choices';
+import { api, body, http, type Schema } from '@/api/client';
 import { allPages } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { Projects } from '@/features/overview/Projects';
@@ -21,7 +21,7 @@ import { Loaded, Notice } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { Totals } from './amounts';
 import { exact, rounded } from './currency';
-import { monthName, monthOptions } from './months';
+import { monthAgo, monthName, monthOptions } from './months';
 import { billing } from './section';
 
 type Item = Schema['SpendingItem'];
@@ -91,6 +91,13 @@ async function readMonth(selection: Selection): Promise<Spending> {
     data: await read({ month: first.month, limit, page_token: page_token ?? second }),
   }));
   return { ...first, items: [...first.items, ...rest] };
+}
+
+/** Has the next month once it has charges, as after a provider has closed the present one early. */
+function useMonthOptions(): Choice[] {
+  const query = { month: monthAgo(-1), limit: 1 };
+  const next = api.useQuery('get', '/v1/costs', { params: { query } }, { refetchInterval: REFRESH_MS }).data;
+  return [...choices(next?.total ? [next.month] : [], monthName), ...monthOptions()];
 }
 
 function useMonth(selection: Selection): UseQueryResult<Spending> {
@@ -222,7 +229,7 @@ export default function Cost(): ReactNode {
       note={query.data && [monthName(query.data.month), project, name].filter(Boolean).join(' · ')}
     />
   );
-  const months = <SelectFilter name="month" label={t.month} options={monthOptions()} fallback={query.data?.month} />;
+  const months = <SelectFilter name="month" label={t.month} options={useMonthOptions()} fallback={query.data?.month} />;
 
   return (
     <Page title={t.title} description={t.about} actions={months}>

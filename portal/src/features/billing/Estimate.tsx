@@ -6,7 +6,6 @@ import { Link } from 'react-router';
 import type { Schema } from '@/api/client';
 import { texts } from '@/i18n';
 import { NodeNote } from '@/ui/NodeDetail';
-import { Loaded, type Query } from '@/ui/states';
 import { roundedUp } from './currency';
 
 const t = texts({
@@ -27,6 +26,10 @@ const t = texts({
   machine: [
     (cost: string) => `The machine costs up to ${cost}, until it is deleted.`,
     (cost: string) => `主机最高${cost}，直至删除。`,
+  ],
+  volume: [
+    (cost: string) => `The volume and its automatic snapshots cost up to ${cost}, until it is deleted.`,
+    (cost: string) => `存储卷及其自动快照最高${cost}，直至删除。`,
   ],
   datasets: [
     'The datasets that it writes are charged by their size, until they are deleted.',
@@ -95,18 +98,5 @@ export function Price({ estimate }: { estimate: Priced }): ReactNode {
       ))}
       <Obstacles estimate={estimate} />
     </>
-  );
-}
-
-/** The price of a change for which the node has no quote. */
-export function Estimate({ query }: { query: Query<Schema['EstimateView']> }): ReactNode {
-  return (
-    <Loaded query={query}>
-      {(estimate) => (
-        <div className="stack" aria-live="polite">
-          <Price estimate={estimate} />
-        </div>
-      )}
-    </Loaded>
   );
 }

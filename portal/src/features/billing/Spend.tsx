@@ -18,11 +18,11 @@ import { compact, MISSING, money, percent } from '@/ui/format';
 import { Meter, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
-import { addUp, Totals } from './amounts';
+import { Totals } from './amounts';
 import { Balances, BalanceStats } from './Balances';
 import { exact, rounded } from './currency';
 import { ExportCharges } from './ExportCharges';
-import { largest, overTime, type Interval } from './series';
+import { overTime, type Interval } from './series';
 import { w } from './words';
 
 const t = texts({
@@ -70,7 +70,8 @@ type Side = Schema['ReceiptSide'];
 type Row = Schema['CostRow'];
 
 const DIMENSIONS = { buyer: ['project', 'region', 'pool', 'chip'], provider: ['buyer', 'pool', 'chip'] } as const;
-const SERIES_MAX = 8;
+/** A chart shows so many groups, and one series for the others. */
+const NAMED_SERIES = 7;
 
 interface Selection {
   side: Side;
@@ -78,11 +79,13 @@ interface Selection {
   project?: string;
   /** Only the pools of this region. */
   region?: string;
+  /** Without what this region provided to itself. */
+  except_region?: string;
   by?: string;
 }
 
 interface Report extends Selection {
-  /** Each group in each period. */
+  /** The largest groups and the sum of the others, in each period. */
   rows: Row[];
   /** Each group over all periods. */
   byGroup: Row[];
@@ -90,7 +93,7 @@ interface Report extends Selection {
   totals: Row[];
 }
 
-async function readCost(query: Selection & { total?: boolean }): Promise<Row[]> {
+async function readCost(query: Selection & { total?: boolean; top?: number }): Promise<Row[]> {
   const rows = await allPages((page) => http.GET('/v1/reports/cost', { params: { query: { ...query, ...page } } }));
   return rows.filter((row) => row.amount_micro !== 0);
 }
@@ -101,7 +104,7 @@ function useReport(selection: Selection): UseQueryResult<Report> {
     queryKey: ['cost', selection],
     queryFn: async () => {
       const [rows, byGroup, totals] = await Promise.all([
-        readCost(selection),
+        readCost({ ...selection, top: NAMED_SERIES }),
         readCost({ ...selection, total: true }),
         readCost({ ...selection, total: true, by: undefined }),
       ]);
@@ -112,19 +115,12 @@ function useReport(selection: Selection): UseQueryResult<Report> {
   });
 }
 
-/** With `trade`, only what was bought from other regions or sold to them. */
-function TotalStat({ label, trade, ...selection }: Selection & { label: string; trade?: boolean }): ReactNode {
-  const { region } = useAccess();
-
-  const read = async (): Promise<ReturnType<typeof addUp>> => {
-    if (!trade) return readCost({ ...selection, total: true });
-
-    // The report has no filter that leaves one region out.
-    const by = selection.side === 'buyer' ? 'region' : 'buyer';
-    const rows = await readCost({ ...selection, total: true, by });
-    return addUp(rows.filter((row) => row.group[by] !== region));
-  };
-  const { data } = useQuery({ queryKey: ['cost-total', selection, trade], queryFn: read, ...POLL });
+function TotalStat({ label, ...selection }: Selection & { label: string }): ReactNode {
+  const { data } = useQuery({
+    queryKey: ['cost-total', selection],
+    queryFn: () => readCost({ ...selection, total: true }),
+    ...POLL,
+  });
 
   const note = [selection.project, lately.label(selection.interval)].filter(Boolean).join(' · ');
   return <Stat label={label} value={data ? <Totals totals={data} /> : MISSING} note={note} />;
@@ -148,7 +144,7 @@ function Breakdown({ interval, by = '', currency, ...report }: Report & { curren
           stacked
           height={280}
           categories={periods}
-          series={largest(groups, SERIES_MAX, t.others).map(({ name, values }) => ({ name: title(name), values }))}
+          series={groups.map(({ name, values }) => ({ name: name === undefined ? t.others : title(name), values }))}
           format={(micro) => money(micro, currency)}
           formatAxis={(micro) => compact(micro / 1e6)}
         />
@@ -221,8 +217,8 @@ export default function Spend(): ReactNode {
       <div className="stats">
         {regionWide ? (
           <>
-            <TotalStat label={t.buyer} trade side="buyer" interval={interval} project={project} />
-            <TotalStat label={t.provider} trade side="provider" interval={interval} />
+            <TotalStat label={t.buyer} except_region={region} side="buyer" interval={interval} project={project} />
+            <TotalStat label={t.provider} except_region={region} side="provider" interval={interval} />
             <TotalStat label={t.own} region={region} side="buyer" interval={interval} project={project} />
             <BalanceStats />
           </>

@@ -3,7 +3,7 @@ import { Form, Input } from 'antd';
 import dayjs from 'dayjs';
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
-import { http, type Schema } from '@/api/client';
+import { CREATE_ONLY, http, type Schema } from '@/api/client';
 import { allPages, usePools } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { priceTerms } from '@/features/resources/prices';
@@ -38,7 +38,6 @@ const t = texts({
     'The file needs a line such as name = "standard" before its first table.',
     '文件的第一个表之前需要有 name = "standard" 这样的一行。',
   ],
-  taken: [(name: string) => `The tariff ${name} exists already.`, (name: string) => `资费 ${name} 已存在。`],
   remove: [(name: string) => `Remove the tariff ${name}?`, (name: string) => `删除资费 ${name}？`],
   removeEffect: [
     "On its days the pool's own price applies again; without one, the pool declines other regions' tasks. Months that are still open lose its rebates. Existing runs keep their price.",
@@ -118,12 +117,16 @@ function nameIn(text: string): string {
   return /^\s*["']?name["']?\s*=\s*["']+([^"'\n]+)/m.exec(head)?.[1] ?? '';
 }
 
-function Editor({ tariff, text, all }: { tariff?: Tariff; text: string; all: Tariff[] }): ReactNode {
-  const check = (_rule: unknown, value: string): Promise<void> => {
-    const name = nameIn(value);
-    const taken = name !== tariff?.name && all.some((other) => other.name === name);
-    return name && !taken ? Promise.resolve() : Promise.reject(new Error(taken ? t.taken(name) : t.unnamed));
+function Editor({ tariff, text }: { tariff?: Tariff; text: string }): ReactNode {
+  const check = (_rule: unknown, value: string): Promise<void> =>
+    nameIn(value) ? Promise.resolve() : Promise.reject(new Error(t.unnamed));
+  const save = (body: Schema['TariffFile']): Promise<unknown> => {
+    // Under another name, an edited file is a new tariff.
+    const name = nameIn(body.text);
+    const header = name === tariff?.name ? {} : CREATE_ONLY;
+    return http.PUT('/v1/tariffs/{tariff}', { params: { path: { tariff: name }, header }, body });
   };
+
   return (
     <DialogButton<Schema['TariffFile'], unknown>
       label={tariff ? common.edit : t.add}
@@ -134,7 +137,7 @@ function Editor({ tariff, text, all }: { tariff?: Tariff; text: string; all: Tar
       button={tariff ? IN_ROW : { type: 'primary' }}
       initialValues={{ text }}
       done={t.saved}
-      onSubmit={(body) => http.PUT('/v1/tariffs/{tariff}', { params: { path: { tariff: nameIn(body.text) } }, body })}
+      onSubmit={save}
     >
       <Form.Item name="text" label={t.file} rules={[{ validator: check }]}>
         <Input.TextArea className="tariff-file" rows={18} spellCheck={false} wrap="off" />
@@ -161,7 +164,7 @@ function prices(tariff: Tariff): ReactNode {
 function AddTariff({ all }: { all: Tariff[] }): ReactNode {
   const pools = usePools().data?.filter((pool) => pool.backend) ?? [];
   const unpriced = pools.find(({ name }) => all.every((tariff) => tariff.pool !== name));
-  return <Editor text={template(unpriced ?? pools[0])} all={all} />;
+  return <Editor text={template(unpriced ?? pools[0])} />;
 }
 
 export default function Tariffs(): ReactNode {
@@ -174,7 +177,7 @@ export default function Tariffs(): ReactNode {
   const pools = usePools().data ?? [];
   const actions = (tariff: Tariff): ReactNode => (
     <>
-      <Editor tariff={tariff} text={tariff.text} all={all} />
+      <Editor tariff={tariff} text={tariff.text} />
       <DialogButton
         danger
         label={common.remove}

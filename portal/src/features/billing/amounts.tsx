@@ -16,13 +16,6 @@ interface Amount {
   amount_micro: number;
 }
 
-/** Adds amounts by currency. It is only for the totals that the node does not report. */
-export function addUp(amounts: Amount[]): Amount[] {
-  const totals = new Map<string, number>();
-  for (const { currency, amount_micro } of amounts) totals.set(currency, (totals.get(currency) ?? 0) + amount_micro);
-  return [...totals].map(([currency, amount_micro]) => ({ currency, amount_micro }));
-}
-
 /** Shows one total for each currency. */
 export function Totals({ totals }: { totals: Amount[] }): ReactNode {
   const shown = totals.filter(({ amount_micro }) => amount_micro !== 0);

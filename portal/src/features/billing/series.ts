@@ -11,7 +11,7 @@ const PERIODS = { hour: 24, day: 31, month: 12 };
 const HOUR_MS = 3_600_000;
 
 export interface Group {
-  name: string;
+  name?: string;
   /** The amount in each period. */
   values: number[];
 }
@@ -34,10 +34,10 @@ function latestPeriods(sample: Row, interval: Interval, now: number): string[] {
   });
 }
 
-/** One group for each row of `totals`, in their order. */
+/** The groups in the order of `ranked`. The last one has no name if the node has merged the smaller groups into it. */
 export function overTime(
   rows: Row[],
-  totals: Row[],
+  ranked: Row[],
   interval: Interval,
   by: string,
 ): { periods: string[]; groups: Group[] } {
@@ -45,23 +45,15 @@ export function overTime(
   const quiet = last ? latestPeriods(last, interval, Date.now()) : [];
   const keys = [...new Set([...quiet, ...rows.map((row) => periodKey(row, interval))])].sort();
 
-  const series = new Map(totals.map((row) => [row.group[by] ?? '', keys.map(() => 0)]));
+  const present = new Set(rows.map((row) => row.group[by]));
+  const names = [...ranked.map((row) => row.group[by]), undefined].filter((name) => present.has(name));
+  const series = new Map(names.map((name) => [name, keys.map(() => 0)]));
   for (const row of rows) {
-    const values = series.get(row.group[by] ?? '');
+    const values = series.get(row.group[by]);
     if (values) values[keys.indexOf(periodKey(row, interval))] = row.amount_micro;
   }
 
   const label = (key: string): string =>
     interval === 'hour' ? dateTime(key).slice(11, 16) : interval === 'day' ? key.slice(5) : key;
   return { periods: keys.map(label), groups: [...series].map(([name, values]) => ({ name, values })) };
-}
-
-/** Keeps the first groups, and sums the others as `rest`, so that there are at most `count`. */
-export function largest(groups: Group[], count: number, rest: string): Group[] {
-  if (groups.length <= count) return groups;
-  const merged = groups.slice(count - 1).reduce((sum, group) => ({
-    name: rest,
-    values: sum.values.map((value, index) => value + (group.values[index] ?? 0)),
-  }));
-  return [...groups.slice(0, count - 1), merged];
 }

@@ -2,7 +2,7 @@
 
 import { texts } from '@/i18n';
 import { duration, money } from '@/ui/format';
-import { defaultSize, hourlyPrice, unitPrice } from './prices';
+import { unitPrice } from './prices';
 import { acceptsWork, type Pool } from './usage';
 
 const t = texts({
@@ -33,10 +33,6 @@ export function offersOf(pools: Pool[]): Offer[] {
   const offers = new Map<string, Offer>();
   // A pool without a price is on offer only in its own region, where it is not cordoned.
   const priced = pools.filter(({ unpriced, cordoned }) => !(unpriced && cordoned));
-  const withChips = priced.flatMap(({ classes }) => classes).filter(({ per_server }) => per_server.chip_milli > 0);
-  const serversOf = (model: string) => withChips.filter((it) => it.chip_model === model).map((it) => it.per_server);
-  const models = new Set(withChips.map(({ chip_model }) => chip_model ?? ''));
-  const sizes = new Map([...models].map((model) => [model, defaultSize(serversOf(model))]));
   for (const pool of priced) {
     for (const serverClass of pool.classes) {
       const { chip_model, free, per_server: server } = serverClass;
@@ -52,8 +48,8 @@ export function offersOf(pools: Pool[]): Offer[] {
       if (!offer.regions.includes(pool.region)) offer.regions.push(pool.region);
       if (offer.isOpen) offer.freeMilli += offer.model ? free.chip_milli : free.cpu_milli;
       offer.prices.push(unitPrice(pool, serverClass));
-      const size = offer.model && sizes.get(offer.model);
-      if (size) offer.fullPrices.push(hourlyPrice(pool, serverClass, size));
+      const fullPrice = pool.default_hour_micro?.[serverClass.name];
+      if (fullPrice !== undefined) offer.fullPrices.push(fullPrice);
     }
   }
   return [...offers.values()].sort(

@@ -1,4 +1,4 @@
-/** The prices of a pool's server classes, computed as `causeway gpus` does. */
+/** The prices of a pool's server classes. */
 
 import type { Schema } from '@/api/client';
 import { figure } from '@/features/billing/currency';
@@ -15,7 +15,6 @@ const t = texts({
 });
 
 type Price = Schema['ClassPriceView'];
-type Quantity = Schema['QuantityView'];
 
 const UNITS = [
   'server_hour_micro',
@@ -39,43 +38,9 @@ export function priceOf(pool: Pool, { name }: ServerClass): Price {
   );
 }
 
-/** An hour of one chip, or of one core in a server without chips. A server's price is divided among them. */
-export function unitPrice(pool: Pool, serverClass: ServerClass): number {
-  const [price, { chip_milli, cpu_milli }] = [priceOf(pool, serverClass), serverClass.per_server];
-  const share = Math.ceil((price.server_hour_micro * 1000) / (chip_milli || cpu_milli || 1));
-  return (chip_milli ? price.chip_hour_micro : price.cpu_core_hour_micro) + share;
-}
-
-const GIB = 2 ** 30;
-
-/** What comes with one chip by default: its smallest share of the `servers` with that model (docs/jobs/run.md). */
-export function defaultSize(servers: Quantity[]): Quantity {
-  const amount = (field: keyof Quantity, step: number): number => {
-    const share = Math.min(...servers.map((each) => (each[field] * 1000) / Math.max(1000, each.chip_milli)));
-    return Math.max(1, Math.floor(share / step)) * step;
-  };
-  return {
-    chip_milli: 1000,
-    cpu_milli: amount('cpu_milli', 1000),
-    memory_bytes: amount('memory_bytes', GIB / 4),
-    storage_bytes: amount('storage_bytes', GIB),
-  };
-}
-
-/** An hour of `size` on a server of the class, as its region computes an offer. */
-export function hourlyPrice(pool: Pool, serverClass: ServerClass, size: Quantity): number {
-  const [price, server] = [priceOf(pool, serverClass), serverClass.per_server];
-  const part = (amount: number, unit: number, micro: number): number => unit && Math.ceil((amount * micro) / unit);
-  const shares = (['chip_milli', 'cpu_milli', 'memory_bytes'] as const).map((field) =>
-    part(size[field], server[field], price.server_hour_micro),
-  );
-  return (
-    Math.max(...shares) +
-    part(size.chip_milli, 1000, price.chip_hour_micro) +
-    part(size.cpu_milli, 1000, price.cpu_core_hour_micro) +
-    part(size.memory_bytes, GIB, price.memory_gib_hour_micro) +
-    part(size.storage_bytes, 1024 * GIB, price.storage_tib_hour_micro)
-  );
+/** The node's figure for an hour of one chip, or of one core in a server without chips. */
+export function unitPrice(pool: Pool, { name }: ServerClass): number {
+  return pool.unit_hour_micro?.[name] ?? 0;
 }
 
 /** The prices that are not 0, as in `28.00 CNY / chip-hour + 0.12 CNY / core-hour`. */

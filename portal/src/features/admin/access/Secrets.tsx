@@ -3,8 +3,7 @@
 import { useQuery } from '@tanstack/react-query';
 import { Form, Input } from 'antd';
 import type { ReactNode } from 'react';
-import { body, http, type Schema } from '@/api/client';
-import { refuseExisting } from '@/api/create';
+import { body, CREATE_ONLY, http, type Schema } from '@/api/client';
 import { CurrentProject, ProjectPanel, type InProject } from '@/features/tasks/ProjectList';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -53,16 +52,8 @@ function SecretList({ project }: InProject): ReactNode {
     queryFn: () => body(http.GET('/v1/secrets', { headers, params: { query: paging.query } })),
   });
   const named = (secret: string) => ({ headers, params: { path: { secret } } });
-  const set = (name: string, value: string): Promise<Schema['SecretView']> =>
-    body(http.PUT('/v1/secrets/{secret}', { ...named(name), body: { value } }));
-  const add = async ({ name, value }: { name: string; value: string }): Promise<Schema['SecretView']> => {
-    await refuseExisting(
-      name,
-      (query) => http.GET('/v1/secrets', { headers, params: { query } }),
-      (secret) => secret.name === name,
-    );
-    return set(name, value);
-  };
+  const set = (secret: string, value: string, header = {}): Promise<Schema['SecretView']> =>
+    body(http.PUT('/v1/secrets/{secret}', { headers, params: { path: { secret }, header }, body: { value } }));
 
   const addButton = (
     <DialogButton
@@ -70,7 +61,7 @@ function SecretList({ project }: InProject): ReactNode {
       title={t.add}
       description={t.hidden}
       done={({ name }) => did.create(name)}
-      onSubmit={add}
+      onSubmit={({ name, value }: { name: string; value: string }) => set(name, value, CREATE_ONLY)}
     >
       <Form.Item
         name="name"

@@ -15,7 +15,7 @@ import { required } from '@/ui/forms';
 import { NumberField } from '@/ui/NumberField';
 import { Facts } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
-import { addUp, Totals } from '../amounts';
+import { Totals } from '../amounts';
 import { w } from '../words';
 import { NoteField } from './decisions';
 
@@ -39,7 +39,7 @@ const t = texts({
 
 type Incident = Schema['IncidentCredit'];
 
-interface Preview extends Pick<Schema['IncidentCreditView'], 'items' | 'repeated'> {
+interface Preview extends Pick<Schema['IncidentCreditView'], 'items' | 'repeated' | 'totals'> {
   incident: Incident;
 }
 
@@ -48,7 +48,7 @@ async function preview({ from, until, ...values }: Incident): Promise<Preview> {
   return { incident, ...(await body(http.POST('/v1/credit-notes', { body: { ...incident, dry_run: true } }))) };
 }
 
-function Review({ incident, items, repeated }: Preview): ReactNode {
+function Review({ incident, items, repeated, totals = {} }: Preview): ReactNode {
   const apply = useMutation({ mutationFn: () => http.POST('/v1/credit-notes', { body: incident }) });
   return (
     <div className="stack dialog">
@@ -57,7 +57,10 @@ function Review({ incident, items, repeated }: Preview): ReactNode {
         items={[
           [t.runs, number(items.length)],
           [t.repeated, repeated > 0 && number(repeated)],
-          [t.estimate, <Totals totals={addUp(items)} />],
+          [
+            t.estimate,
+            <Totals totals={Object.entries(totals).map(([currency, amount_micro]) => ({ currency, amount_micro }))} />,
+          ],
         ]}
       />
       {apply.isSuccess ? (

@@ -58,23 +58,9 @@ const FIGURES = ['amount', 'used', 'left', 'lapsed'] as const;
 const EXPORTED = ['issuer', 'id', 'seller', 'kind', 'holder', 'state', 'granted_at', 'expires_at', 'currency'] as const;
 
 type Voucher = Schema['VoucherView'];
-type Group = Voucher & { count: number };
+type Total = Schema['VoucherTotal'];
 
-/** One row for each issuer, seller and currency. Its other fields are those of the first voucher. */
-function byIssuer(vouchers: Voucher[]): Group[] {
-  const groups = new Map<string, Group>();
-  for (const voucher of vouchers) {
-    const key = `${voucher.seller} ${voucher.currency} ${voucher.issuer}`;
-    const group = groups.get(key);
-    groups.set(key, group ?? { ...voucher, count: 1 });
-    if (!group) continue;
-    group.count += 1;
-    for (const name of FIGURES) group[`${name}_micro`] += voucher[`${name}_micro`];
-  }
-  return [...groups.values()];
-}
-
-function figure(name: (typeof FIGURES)[number]): Column<Voucher> {
+function figure(name: (typeof FIGURES)[number]): Column<Voucher | Total> {
   return {
     title: t[name],
     align: 'right',
@@ -112,6 +98,11 @@ export function Vouchers(): ReactNode {
   const query = useQuery({
     queryKey: ['all', '/v1/vouchers'],
     queryFn: () => allPages((page) => http.GET('/v1/vouchers', { params: { query: page } })),
+    ...POLL,
+  });
+  const { data: totals = [] } = useQuery({
+    queryKey: ['all', '/v1/vouchers:totals'],
+    queryFn: () => allPages((page) => http.GET('/v1/vouchers:totals', { params: { query: page } })),
     ...POLL,
   });
   const all = query.data ?? [];
@@ -154,16 +145,16 @@ export function Vouchers(): ReactNode {
           )}
         </Loaded>
       </Panel>
-      {all.length > 0 && (
+      {totals.length > 0 && (
         <Panel flush title={t.byIssuer}>
-          <Rows<Group>
+          <Rows<Total>
             label={t.byIssuer}
-            rows={byIssuer(all)}
-            rowKey={(row) => `${row.seller} ${row.id}`}
+            rows={totals}
+            rowKey={(row) => `${row.seller} ${row.currency} ${row.issuer}`}
             empty={null}
             columns={[
               { title: w.issuer, cell: (row) => named(row.issuer, row.seller) },
-              { title: t.count, align: 'right', secondary: true, cell: (row) => number(row.count) },
+              { title: t.count, align: 'right', secondary: true, cell: (row) => number(row.vouchers) },
               ...FIGURES.map(figure),
             ]}
           />

@@ -3,9 +3,10 @@
 import { useQuery } from '@tanstack/react-query';
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
-import { http, POLL } from '@/api/client';
+import { body, http, POLL } from '@/api/client';
 import { allPages, usePools } from '@/api/lists';
 import { useAccess } from '@/api/session';
+import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { CopyButton } from '@/ui/Copy';
 import { Rows } from '@/ui/DataTable';
@@ -34,10 +35,6 @@ const t = texts({
   order: ['Work order and login', '工单与登录信息'],
   start: ['Start', '开机'],
   restart: ['Restart', '重启'],
-  startEffect: [
-    (price: string) => `It then costs ${price} an hour.`,
-    (price: string) => `开机后每小时费用为 ${price}。`,
-  ],
   stopEffect: [
     (price: string) => `Its programs end, and its disk stays. It then costs ${price} an hour.`,
     (price: string) => `主机上的程序将结束，磁盘保留。关机后每小时费用为 ${price}。`,
@@ -56,16 +53,17 @@ function Actions({ machine, isManual }: { machine: Machine; isManual: boolean })
   const isRunning = state === 'ready' && !isManual;
   const isStopped = state === 'stopped' && !isManual;
 
+  const quoteStart = async (): Promise<Quoted<{ data?: Machine }>> => {
+    const request = { ...target, body: {} };
+    const quote = await body(http.POST('/v1/machines/{machine}/start:quote', request));
+    return quoted(quote, (query) =>
+      http.POST('/v1/machines/{machine}/start', { ...request, params: { ...target.params, query } }),
+    );
+  };
+
   return (
     <>
-      {isStopped && (
-        <DialogButton
-          {...dialog(t.start)}
-          description={t.startEffect(money(machine.price_hour_micro, currency))}
-          done={machineState}
-          onSubmit={() => http.POST('/v1/machines/{machine}/start', { ...target, body: {} })}
-        />
-      )}
+      {isStopped && <QuotedButton {...dialog(t.start)} done={machineState} ask={quoteStart} />}
       {isRunning && (
         <DialogButton
           {...dialog(words.stop)}

@@ -1,8 +1,7 @@
 /** The dialogs that create and resize a machine. Both show the node's price before they order. */
 
-import { useQuery } from '@tanstack/react-query';
 import { Form, Input, Select } from 'antd';
-import { useEffect, useState, type ReactNode } from 'react';
+import type { ReactNode } from 'react';
 import { choices } from '@/api/choices';
 import { body, http, type Schema } from '@/api/client';
 import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
@@ -10,13 +9,11 @@ import { useProjects, useRegions } from '@/features/tasks/choices';
 import { useProposedProject } from '@/features/tasks/currentProject';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { DialogButton } from '@/ui/Dialog';
 import { duration } from '@/ui/format';
 import { required } from '@/ui/forms';
 import { NumberField } from '@/ui/NumberField';
 import { Facts } from '@/ui/Page';
 import { IN_ROW } from '@/ui/rowActions';
-import { ErrorAlert } from '@/ui/states';
 import { GIB, machineState, nameOf, priceOf, sizeOf, words, type Machine } from './machine';
 
 const t = texts({
@@ -41,16 +38,12 @@ const t = texts({
     '每行一个，即 ~/.ssh/id_ed25519.pub 的内容。不提供则无法通过 ssh 登录。',
   ],
   publicOnly: ['This is a private key. Paste the file that ends in .pub.', '这是私钥。请粘贴以 .pub 结尾的文件内容。'],
-  asking: ['Asking for the price…', '正在询价…'],
-  checkPrice: ['Check the price, and then confirm again.', '请先核对价格，然后再次确认。'],
   noChange: ['Enter a new size.', '请输入新的配置。'],
   leadTime: ['Prepared by hand in about', '人工准备，预计用时'],
 });
 
 const NAME = /^[a-z0-9-]{1,32}$/;
 const PRIVATE_KEY = /PRIVATE KEY-----|^PuTTY-User-Key-File/;
-/** A dry run asks every region, so it waits for a pause in typing. */
-const TYPING_MS = 500;
 const DRY_RUN = { dry_run: true };
 
 interface Size {
@@ -118,53 +111,30 @@ function Preview({ machine }: { machine: Machine }): ReactNode {
   );
 }
 
-function resize({ id, project }: Machine, size: Size, query = {}): Promise<Machine> {
-  const params = { path: { machine: id }, query };
-  return body(http.PATCH('/v1/machines/{machine}', { headers: { 'X-Project': project }, params, body: newSize(size) }));
+async function quoteSize({ id, project }: Machine, size: Size): Promise<Quoted<Machine>> {
+  const path = { machine: id };
+  const request = { headers: { 'X-Project': project }, body: newSize(size) };
+  const resize = (query: object): Promise<Machine> =>
+    body(http.PATCH('/v1/machines/{machine}', { ...request, params: { path, query } }));
+  const quote = await body(http.POST('/v1/machines/{machine}/resize:quote', { ...request, params: { path } }));
+
+  const preview = await resize({ ...DRY_RUN, quote: quote.id });
+  return quoted(quote, resize, <Preview machine={preview} />);
 }
 
-/** The dry run of the form's current size. The form cannot be submitted while that is awaited. */
-function Resized({ machine }: { machine: Machine }): ReactNode {
-  const size = Form.useWatch<Size | undefined>([]) ?? {};
-  const isComplete = Object.values(newSize(size)).some(Boolean);
-  const typed = JSON.stringify(size);
-  const [settled, setSettled] = useState(typed);
-  useEffect(() => {
-    const timer = setTimeout(() => setSettled(typed), TYPING_MS);
-    return () => clearTimeout(timer);
-  }, [typed]);
-
-  const quote = useQuery({
-    queryKey: ['machine-quote', machine.id, typed],
-    queryFn: () => resize(machine, size, DRY_RUN),
-    enabled: isComplete && settled === typed,
-    retry: false,
-    // The order refreshes all other queries. This one would then be refused, since the machine is changing.
-    staleTime: 'static',
-    gcTime: 0,
-  });
-  const isAwaited = isComplete && quote.isPending;
-
-  // A refused dry run does not block the form: only the order itself requests an approval.
+/** Keeps a form in which no size is entered from being quoted or sent. */
+function RequireChange(): ReactNode {
+  const form = Form.useFormInstance<Size>();
   const validator = (): Promise<void> => {
-    if (isAwaited) return Promise.reject(new Error(t.checkPrice));
-    return isComplete ? Promise.resolve() : Promise.reject(new Error(t.noChange));
+    const isChanged = Object.values(newSize(form.getFieldsValue())).some((value) => value !== undefined);
+    return isChanged ? Promise.resolve() : Promise.reject(new Error(t.noChange));
   };
 
   return (
-    <Form.Item name="quote" rules={[{ validator }]}>
-      <Outcome>
-        {isAwaited && <span className="muted">{t.asking}</span>}
-        <ErrorAlert error={quote.error} />
-        {quote.data && <Preview machine={quote.data} />}
-      </Outcome>
+    <Form.Item name="change" dependencies={['gpus', 'cores', 'memory', 'disk']} rules={[{ validator }]}>
+      <span />
     </Form.Item>
   );
-}
-
-/** Drops the properties that `Form.Item` gives to an input. */
-function Outcome({ children }: { children: ReactNode }): ReactNode {
-  return <div aria-live="polite">{children}</div>;
 }
 
 /** The placeholders are the `current` size, if there is one. */
@@ -245,7 +215,7 @@ export function CreateMachine(): ReactNode {
 
 export function ResizeMachine({ machine }: { machine: Machine }): ReactNode {
   return (
-    <DialogButton<Size, Machine>
+    <QuotedButton<Size, Machine>
       label={t.resize}
       title={`${t.resize} ${nameOf(machine)}`}
       project={machine.project}
@@ -253,10 +223,10 @@ export function ResizeMachine({ machine }: { machine: Machine }): ReactNode {
       width={600}
       button={IN_ROW}
       done={(data) => machineState({ data })}
-      onSubmit={(size) => resize(machine, size)}
+      ask={(size) => quoteSize(machine, size)}
     >
       <SizeFields current={machine.size} />
-      <Resized machine={machine} />
-    </DialogButton>
+      <RequireChange />
+    </QuotedButton>
   );
 }

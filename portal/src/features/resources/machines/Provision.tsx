@@ -3,12 +3,12 @@
 import { Form, Input, Select } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
-import { http, idempotencyKey, type Schema } from '@/api/client';
+import { body, http, idempotencyKey, type Schema } from '@/api/client';
+import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { useProjects } from '@/features/tasks/choices';
 import { useProposedProject } from '@/features/tasks/currentProject';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { DialogButton } from '@/ui/Dialog';
 import { duration, money } from '@/ui/format';
 import { required } from '@/ui/forms';
 import { NumberField } from '@/ui/NumberField';
@@ -129,7 +129,7 @@ export function Provision({ pools }: { pools: Pool[] }): ReactNode {
   const kinds = pools.flatMap((pool) =>
     pool.classes.map((server) => ({ key: `${pool.name} / ${server.name}`, pool, server })),
   );
-  const order = async ({
+  const ask = async ({
     project,
     kind,
     cores,
@@ -138,7 +138,7 @@ export function Provision({ pools }: { pools: Pool[] }): ReactNode {
     chips = 0,
     image,
     user_data,
-  }: Values): Promise<void> => {
+  }: Values): Promise<Quoted<void>> => {
     const { pool, server } = kinds.find((one) => one.key === kind) ?? {};
     const need = {
       cpu_milli: cores * 1000,
@@ -148,12 +148,18 @@ export function Provision({ pools }: { pools: Pool[] }): ReactNode {
     };
     const place = { adapter: pool?.backend ?? '', pool: pool?.name, class: server?.name };
     const request: Operation = { ...place, verb: 'provision', need, image: image || undefined, user_data };
-    const headers = { 'Idempotency-Key': key, 'X-Project': project };
-    await http.POST('/v1/operations', { headers, body: request as Schema['BeginOperation'] });
-    setKey(idempotencyKey());
+    const operation = request as Schema['BeginOperation'];
+    const begin = async (query: object): Promise<void> => {
+      const headers = { 'Idempotency-Key': key, 'X-Project': project };
+      await http.POST('/v1/operations', { headers, params: { query }, body: operation });
+      setKey(idempotencyKey());
+    };
+
+    const quote = await body(http.POST('/v1/operations:quote', { headers: { 'X-Project': project }, body: operation }));
+    return quoted(quote, begin, null);
   };
   return (
-    <DialogButton<Values, void>
+    <QuotedButton<Values, void>
       label={t.order}
       title={t.order}
       description={t.effect}
@@ -161,9 +167,9 @@ export function Provision({ pools }: { pools: Pool[] }): ReactNode {
       button={{ disabled: kinds.length === 0 || projects.length === 0 }}
       initialValues={{ project: proposed, kind: kinds[0]?.key, cores: 2, memory: 4, storage: 0, chips: 1 }}
       done={t.ordered}
-      onSubmit={order}
+      ask={ask}
     >
       <Fields kinds={kinds} projects={projects} />
-    </DialogButton>
+    </QuotedButton>
   );
 }

@@ -6,7 +6,7 @@ import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { body, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
-import { Estimate } from '@/features/billing/Estimate';
+import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { CodeBlock, CopyButton } from '@/ui/Copy';
@@ -115,15 +115,13 @@ function Details({ dataset: { project, reference } }: { dataset: Dataset }): Rea
   );
 }
 
-function CopyPrice({ dataset: { project, reference } }: { dataset: Dataset }): ReactNode {
-  const region = Form.useWatch<string | undefined>('region');
-  const request = { headers: { 'X-Project': project }, params: { path: { dataset: reference }, query: { region } } };
-  const estimate = useQuery({
-    queryKey: ['dataset-estimate', project, reference, region],
-    queryFn: () => body(http.GET('/v1/datasets/{dataset}/estimate', request)),
-    enabled: Boolean(region),
-  });
-  return region && <Estimate query={estimate} />;
+async function quoteCopy({ project, reference: dataset }: Dataset, region: string): Promise<Quoted<unknown>> {
+  const headers = { 'X-Project': project };
+  const copy = (query: object): Promise<unknown> =>
+    http.PUT('/v1/datasets/{dataset}/copies/{region}', { headers, params: { path: { dataset, region }, query } });
+
+  const request = { headers, params: { path: { dataset } }, body: { region } };
+  return quoted(await body(http.POST('/v1/datasets/{dataset}/copy:quote', request)), copy, null);
 }
 
 function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
@@ -137,20 +135,19 @@ function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
     <>
       {can('submit', project) && found.one_copy?.cause === 'unconfirmed' && <ProtectDataset dataset={found} />}
       {can('submit', project) && targets.length > 0 && (
-        <DialogButton<{ region: string }, unknown>
+        <QuotedButton<{ region: string }, unknown>
           label={t.copy}
           confirm={common.copy}
           title={dataset}
           description={t.copyEffect}
           button={IN_ROW}
           done={t.requested}
-          onSubmit={({ region }) => http.PUT('/v1/datasets/{dataset}/copies/{region}', copy(region))}
+          ask={({ region }) => quoteCopy(found, region)}
         >
           <Form.Item name="region" label={common.region} rules={[{ required: true }]}>
             <Select options={targets.map((value) => ({ value }))} />
           </Form.Item>
-          <CopyPrice dataset={found} />
-        </DialogButton>
+        </QuotedButton>
       )}
       {can('cancel', project) && (
         <DialogButton<{ region?: string }, unknown>

@@ -1,12 +1,12 @@
 /** One service: its replicas and traffic, and a box to try its model. */
 
-import { keepPreviousData, useQuery } from '@tanstack/react-query';
-import { Alert, Button, Form } from 'antd';
+import { useQuery } from '@tanstack/react-query';
+import { Alert, Button } from 'antd';
 import type { ReactNode } from 'react';
 import { Link, useNavigate, useParams } from 'react-router';
 import { body, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
-import { Estimate } from '@/features/billing/Estimate';
+import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Rows } from '@/ui/DataTable';
@@ -15,7 +15,6 @@ import { enumeration } from '@/ui/enumeration';
 import { MISSING, money } from '@/ui/format';
 import { NodeNote } from '@/ui/NodeDetail';
 import { NumberField } from '@/ui/NumberField';
-import type { Entered } from '@/ui/numbers';
 import { reached, type Stateful } from '@/ui/outcomes';
 import { Facts, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
@@ -84,18 +83,27 @@ function listOf({ project }: Service): string {
   return `/tasks/services?project=${encodeURIComponent(project)}`;
 }
 
-function ScaledPrice({ service }: { service: Service }): ReactNode {
-  const entered = Form.useWatch<Entered>('max_replicas');
-  const replicas = typeof entered === 'number' ? entered : undefined;
-  const { headers, params } = target(service);
-  const estimate = useQuery({
-    queryKey: ['service-estimate', service.project, service.name, replicas],
-    queryFn: () =>
-      body(http.GET('/v1/services/{service}/estimate', { headers, params: { ...params, query: { replicas } } })),
-    enabled: replicas !== undefined,
-    placeholderData: keepPreviousData,
-  });
-  return replicas !== undefined && <Estimate query={estimate} />;
+// These quotes have no offer to show, because replicas come and go.
+
+async function quoteScale(service: Service, range: Schema['ScaleService']): Promise<Quoted<Stateful>> {
+  const request = { ...target(service), body: range };
+  const scale = (query: object): Promise<Stateful> =>
+    http.POST('/v1/services/{service}/scale', { ...request, params: { ...request.params, query } });
+  return quoted(await body(http.POST('/v1/services/{service}/scale:quote', request)), scale, null);
+}
+
+async function quoteRestart(service: Service): Promise<Quoted<Stateful>> {
+  const request = { ...target(service), body: {} };
+  const restart = (query: object): Promise<Stateful> =>
+    http.POST('/v1/services/{service}/restart', { ...request, params: { ...request.params, query } });
+  return quoted(await body(http.POST('/v1/services/{service}/restart:quote', request)), restart, null);
+}
+
+async function quoteRollback(service: Service, version: number): Promise<Quoted<Stateful>> {
+  const request = { ...target(service), body: { version } };
+  const rollBack = (query: object): Promise<Stateful> =>
+    http.POST('/v1/services/{service}/rollback', { ...request, params: { ...request.params, query } });
+  return quoted(await body(http.POST('/v1/services/{service}/rollback:quote', request)), rollBack, null);
 }
 
 function Actions({ service }: { service: Service }): ReactNode {
@@ -109,35 +117,34 @@ function Actions({ service }: { service: Service }): ReactNode {
         <Button onClick={() => void navigate(formPath('service', project, { service: name }))}>{common.edit}</Button>
       )}
       {can('submit', project) && (
-        <DialogButton<Schema['ScaleService'], Stateful>
+        <QuotedButton<Schema['ScaleService'], Stateful>
           label={t.scale}
           title={`${t.scale} ${name}`}
           description={t.scaleEffect}
           initialValues={{ min_replicas: spec.min_replicas, max_replicas: spec.max_replicas }}
           done={reached(name, serviceStates.label)}
-          onSubmit={(range) => http.POST('/v1/services/{service}/scale', { ...target(service), body: range })}
+          ask={(range) => quoteScale(service, range)}
         >
           <NumberField name="min_replicas" label={t.min} required max={REPLICAS_MAX} decimals={0} />
           <NumberField name="max_replicas" label={t.max} required max={REPLICAS_MAX} decimals={0} />
-          <ScaledPrice service={service} />
-        </DialogButton>
+        </QuotedButton>
       )}
       {can('submit', project) && (
-        <DialogButton
+        <QuotedButton
           label={t.restart}
           title={`${t.restart} ${name}`}
           description={t.restartEffect}
           done={reached(name, serviceStates.label)}
-          onSubmit={() => http.POST('/v1/services/{service}/restart', { ...target(service), body: {} })}
+          ask={() => quoteRestart(service)}
         />
       )}
       {can('submit', project) && version != null && (
-        <DialogButton
+        <QuotedButton
           label={t.rollback}
           title={`${t.rollback} ${name}`}
           description={t.rollbackEffect(version)}
           done={reached(name, serviceStates.label)}
-          onSubmit={() => http.POST('/v1/services/{service}/rollback', { ...target(service), body: { version } })}
+          ask={() => quoteRollback(service, version)}
         />
       )}
       {can('cancel', project) && (

@@ -5,8 +5,7 @@ import { Form, Input, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
-import { Price } from '@/features/billing/Estimate';
-import { QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
+import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
@@ -17,7 +16,7 @@ import { NumberField } from '@/ui/NumberField';
 import { created, did, type Named } from '@/ui/outcomes';
 import { Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
-import { ErrorAlert, Notice } from '@/ui/states';
+import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { usePaging } from '@/ui/url';
 import { useRegions } from '../choices';
@@ -38,7 +37,6 @@ const t = texts({
     '按全部容量计费，直至删除。内容有变化时，每天自动创建一次快照。',
   ],
   copies: ['Copies', '副本'],
-  snapshotPrice: ['Automatic snapshots, at most per day', '自动快照每日最高费用'],
   protect: ['Protect', '启用保护'],
   protectEffect: [
     'It gets a snapshot each day on which it changes, and when its workspace stops. This replaces a schedule.',
@@ -99,24 +97,14 @@ function perHour({ price_hour_micro, currency }: Volume): string {
   return price_hour_micro ? money(price_hour_micro, currency) : t.free;
 }
 
-function snapshotsPerDay(costs: Schema['CostEstimate'][]): string {
-  const amounts = costs.map(({ currency, day_micro }) => money(day_micro, currency));
-  return `${t.snapshotPrice}: ${amounts.join(', ') || t.free}`;
-}
+async function quoteSnapshots({ project, name }: Volume): Promise<Quoted<unknown>> {
+  const path = { volume: name };
+  const request = { headers: { 'X-Project': project }, body: { automatic: true } };
+  const protect = (query: object): Promise<unknown> =>
+    http.PATCH('/v1/volumes/{volume}/snapshot-settings', { ...request, params: { path, query } });
 
-function SnapshotQuote({ volume: { project, name } }: { volume: Volume }): ReactNode {
-  const options = { headers: { 'X-Project': project }, params: { path: { volume: name } }, body: { automatic: true } };
-  const { data, error } = useQuery({
-    queryKey: ['snapshot-quote', project, name],
-    queryFn: () => body(http.POST('/v1/volumes/{volume}/snapshots:estimate', options)),
-    gcTime: 0,
-  });
-  return (
-    <>
-      <ErrorAlert error={error} />
-      {data && <p aria-live="polite">{snapshotsPerDay(data.day_costs)}</p>}
-    </>
-  );
+  const quote = await body(http.POST('/v1/volumes/{volume}/snapshot-settings:quote', { ...request, params: { path } }));
+  return quoted(quote, protect, null);
 }
 
 function Copies({ volume: { protection } }: { volume: Volume }): ReactNode {
@@ -142,8 +130,8 @@ function CreateVolume({ project }: InProject): ReactNode {
   const regions = useRegions();
   const ask = async (draft: Draft): Promise<Quoted<Named>> => {
     const options = { headers: { 'X-Project': project }, body: request(draft) };
-    const estimate = await body(http.POST('/v1/volumes:estimate', options));
-    return { terms: <Price estimate={estimate} />, start: () => http.POST('/v1/volumes', options) };
+    const quote = await body(http.POST('/v1/volumes:quote', options));
+    return quoted(quote, (query) => http.POST('/v1/volumes', { ...options, params: { query } }));
   };
 
   return (
@@ -166,6 +154,13 @@ function CreateVolume({ project }: InProject): ReactNode {
   );
 }
 
+async function quoteSize({ project, name }: Volume, gib: number): Promise<Quoted<Volume>> {
+  const path = { volume: name };
+  const request = { headers: { 'X-Project': project }, body: { size_bytes: Math.round(gib * GIB) } };
+  const quote = await body(http.POST('/v1/volumes/{volume}/resize:quote', { ...request, params: { path } }));
+  return quoted(quote, (query) => body(http.PATCH('/v1/volumes/{volume}', { ...request, params: { path, query } })));
+}
+
 function Actions({ volume }: { volume: Volume }): ReactNode {
   const { can } = useAccess();
   const { name, project, state, size_bytes, protection } = volume;
@@ -174,32 +169,26 @@ function Actions({ volume }: { volume: Volume }): ReactNode {
   return (
     <>
       {can('submit', project) && state === 'ready' && (
-        <DialogButton<{ gib: number }, { data?: Volume }>
+        <QuotedButton<{ gib: number }, Volume>
           label={t.resize}
           title={`${t.resize} ${name}`}
           description={t.resizeEffect}
           button={IN_ROW}
-          done={({ data }) => did.reach(name, bytes(data?.size_bytes))}
-          onSubmit={({ gib }) =>
-            http.PATCH('/v1/volumes/{volume}', { ...target, body: { size_bytes: Math.round(gib * GIB) } })
-          }
+          done={(resized) => did.reach(name, bytes(resized.size_bytes))}
+          ask={({ gib }) => quoteSize(volume, gib)}
         >
           <Size min={size_bytes / GIB} />
-        </DialogButton>
+        </QuotedButton>
       )}
       {can('submit', project) && state === 'ready' && lacksQuote && (
-        <DialogButton
+        <QuotedButton
           label={t.protect}
           title={`${t.protect} ${name}`}
           description={t.protectEffect}
           button={IN_ROW}
           done={t.protected}
-          onSubmit={() =>
-            http.PATCH('/v1/volumes/{volume}/snapshot-settings', { ...target, body: { automatic: true } })
-          }
-        >
-          <SnapshotQuote volume={volume} />
-        </DialogButton>
+          ask={() => quoteSnapshots(volume)}
+        />
       )}
       {can('cancel', project) && (
         <DialogButton

@@ -2,8 +2,7 @@
 
 import { App } from 'antd';
 import type { ReactNode } from 'react';
-import { body, http, send, type Schema } from '@/api/client';
-import { refuseExisting } from '@/api/create';
+import { body, CREATE_ONLY, http, send, type Schema } from '@/api/client';
 import { quoted, QuotedButton, type Quote, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { NumberField } from '@/ui/NumberField';
@@ -88,10 +87,10 @@ export function LaunchWorkspace({ draft, project, disabled, onStarted }: LaunchP
 }
 
 /** Sends the text as it is written, so that the node reads it as it reads the CLI's. */
-async function sendService<T>(method: string, path: string, draft: Draft, project: string): Promise<T> {
+async function sendService<T>(method: string, path: string, draft: Draft, project: string, more = {}): Promise<T> {
   // The form removes a block whose last field is emptied.
   const document = draft.keys(['service']).length > 0 ? draft : draft.with(['service', 'replicas'], 1);
-  const headers = { 'Content-Type': 'application/yaml', 'X-Project': project };
+  const headers = { 'Content-Type': 'application/yaml', 'X-Project': project, ...more };
   const response = await send(path, { method, headers, body: document.text });
   return response.json() as Promise<T>;
 }
@@ -108,31 +107,16 @@ export function LaunchService({
   const isUpdate = name === edited;
   const verb = isUpdate ? t.update : t.start;
 
-  const checkName = async (): Promise<void> => {
-    if (isUpdate) return;
-
-    const headers = { 'X-Project': project };
-    await refuseExisting(
-      name,
-      (query) => http.GET('/v1/services', { headers, params: { query } }),
-      (service) => service.name === name,
-    );
-  };
   const start = async (query: { quote: string }): Promise<Service> => {
-    // A colleague may have taken the name while the price was shown.
-    await checkName();
-
     const path = `/services/${encodeURIComponent(name)}`;
     const route = `/v1${path}?${new URLSearchParams(query)}`;
-    const service = await sendService<Service>('PUT', route, draft, project);
+    const service = await sendService<Service>('PUT', route, draft, project, isUpdate ? {} : CREATE_ONLY);
     for (const text of service.warnings ?? []) notification.warning({ title: <Warning text={text} />, duration: 0 });
     onStarted(`/tasks${path}?${new URLSearchParams({ project })}`);
     return service;
   };
-  const ask = async (): Promise<Quoted<Service>> => {
-    await checkName();
-    return quoted(await sendService<Quote>('POST', '/v1/services:quote', draft, project), start);
-  };
+  const ask = async (): Promise<Quoted<Service>> =>
+    quoted(await sendService<Quote>('POST', '/v1/services:quote', draft, project), start);
 
   return (
     <QuotedButton
