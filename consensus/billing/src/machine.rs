@@ -23,7 +23,7 @@ use crate::observation::Observation;
 use crate::payment::{self, Payment, PaymentKey};
 use crate::period::Period;
 use crate::proof::{Hash, Role, Signature, Tree};
-use crate::receipt::{Batch, Message, NOTE_BYTES_MAX, Receipt, SignedReceipt, Verdict};
+use crate::receipt::{Batch, Credit, Message, NOTE_BYTES_MAX, Receipt, SignedReceipt, Verdict};
 use crate::run::Side;
 use crate::seller::Seller;
 use crate::settlement::{self, Settlement, SettlementConfig};
@@ -370,7 +370,19 @@ impl<S: Store> Billing<S> {
 
     /// As the provider, replaces the amount of an ended run. It takes effect once the buyer has countersigned.
     pub fn correct(&mut self, now: Timestamp, run: RunId, amount: Money, note: &str) -> Result<(), SettleError> {
-        self.seller.correct(&mut self.book, now, run, amount, note)
+        self.seller.correct(&mut self.book, now, run, amount, note, None)
+    }
+
+    /// Like [`Self::correct`], for a credit note. It does nothing if a receipt of the run lists that note already.
+    pub fn credit(
+        &mut self,
+        now: Timestamp,
+        run: RunId,
+        total: Money,
+        note: &str,
+        credit: Credit,
+    ) -> Result<(), SettleError> {
+        self.seller.correct(&mut self.book, now, run, total, note, Some(credit))
     }
 
     /// Ends `run` if it is the open period of a machine, and begins the next, so that it can be corrected.

@@ -22,6 +22,8 @@ use std::sync::Arc;
 pub const BATCH_MAX: usize = 256;
 /// Maximum length of a correction's note, in bytes.
 pub const NOTE_BYTES_MAX: usize = 400;
+/// Maximum number of credit notes that a correction lists.
+pub(crate) const CREDITS_MAX: usize = 40;
 /// Maximum size of an encoded message: a full batch in which every verdict holds another receipt.
 pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Maximum length of a pool's or class's name, as in negotiation.
@@ -37,6 +39,33 @@ pub enum Kind {
     Final,
     /// Replaces a final receipt with an amount that an operator of the provider chose, for the reason given.
     Correction(String),
+    /// A correction of a run for which credit notes have been issued. It lists the newest of them, oldest first. The buyer
+    /// returns it after a restore, so a provider that has lost its notes does not credit one again.
+    Credited(String, Vec<Credit>),
+}
+
+/// A credit note that a correction has issued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Credit {
+    /// The note's number among those of its task.
+    pub number: u32,
+    /// By how much it has reduced the charge.
+    pub amount_micro: u64,
+}
+
+impl Kind {
+    /// The reason for a correction.
+    pub fn note(&self) -> Option<&str> {
+        match self {
+            Self::Interim | Self::Final => None,
+            Self::Correction(note) | Self::Credited(note, _) => Some(note),
+        }
+    }
+
+    /// The credit notes that have been issued for the run.
+    pub fn credits(&self) -> &[Credit] {
+        if let Self::Credited(_, credits) = self { credits } else { &[] }
+    }
 }
 
 /// A provider's claim for one run, from the start of its lease.
@@ -78,7 +107,7 @@ impl Receipt {
 
     /// Whether an operator chose the amount.
     pub fn is_correction(&self) -> bool {
-        matches!(self.kind, Kind::Correction(_))
+        self.kind.note().is_some()
     }
 
     pub(crate) fn hash(&self) -> Hash {
@@ -93,7 +122,8 @@ impl Receipt {
             && self.earlier.len() <= MARKS_MAX
             && self.earlier.iter().all(|mark| mark.amount_micro <= MICRO_MAX)
             && self.marks().is_sorted_by(|a, b| a.period < b.period)
-            && !matches!(&self.kind, Kind::Correction(note) if note.len() > NOTE_BYTES_MAX)
+            && self.kind.note().is_none_or(|note| note.len() <= NOTE_BYTES_MAX)
+            && self.kind.credits().len() <= CREDITS_MAX
     }
 }
 

@@ -10,7 +10,9 @@ use crate::observation::Observation;
 use crate::period::{Mark, Period};
 use crate::proof::{Role, Tree};
 use crate::rating::Usage;
-use crate::receipt::{BATCH_MAX, Batch, Ground, Kind, Message, NOTE_BYTES_MAX, Receipt, SignedReceipt, Verdict};
+use crate::receipt::{
+    BATCH_MAX, Batch, CREDITS_MAX, Credit, Ground, Kind, Message, NOTE_BYTES_MAX, Receipt, SignedReceipt, Verdict,
+};
 use crate::run::{Receipts, Run, Sale, Side};
 use crate::store::{self, ReadError, Store, Table};
 use consensus_base::time::Timestamp;
@@ -375,6 +377,7 @@ impl Seller {
         run: RunId,
         amount: Money,
         note: &str,
+        credit: Option<Credit>,
     ) -> Result<(), SettleError> {
         if !(1..=NOTE_BYTES_MAX).contains(&note.len()) {
             return Err(SettleError::Note);
@@ -385,7 +388,16 @@ impl Seller {
             return Err(SettleError::NotFinal);
         }
         let amount = Money::zero(sale.terms.currency.clone()).checked_add(&amount)?;
-        let kind = Kind::Correction(note.to_owned());
+
+        let mut credits = sale.receipts.latest().map_or(Vec::new(), |latest| latest.receipt.kind.credits().to_vec());
+        if credit.is_some_and(|credit| credits.iter().any(|issued| issued.number == credit.number)) {
+            return Ok(());
+        }
+        credits.extend(credit);
+        credits.drain(..credits.len().saturating_sub(CREDITS_MAX));
+
+        let note = note.to_owned();
+        let kind = if credits.is_empty() { Kind::Correction(note) } else { Kind::Credited(note, credits) };
         if !sale.receipts.latest().is_some_and(|latest| latest.receipt.kind == kind && latest.receipt.amount == amount)
         {
             self.queue(run, sale, kind, amount, now);

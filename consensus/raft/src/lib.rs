@@ -57,7 +57,7 @@ pub use consensus_registry::freshness::moment::Moment;
 pub use consensus_registry::propose_error::ProposeError;
 pub use gather::Gather;
 pub use handle::RegistryHandle;
-pub use recover::{RESTORED, RecoverError, Recovered, recover};
+pub use recover::{LaterEntries, RESTORED, RecoverError, Recovered, recover};
 pub use running::StartError;
 pub use start::RegistryOptions;
 pub use status::{Committed, Freshness, ReadError, RefusalWatch, RegistryStatus, Role, SnapshotError};

@@ -3,18 +3,23 @@
 //! The replica's whole log is applied, including entries not known to be committed: the leader that knew is gone, and
 //! each entry was signed by its issuer. The replica becomes the only voter of the next epoch, under a new Raft id, and
 //! the other members copy its state.
+//!
+//! A replica from a backup can be extended by the entries that another member has applied since. They are verified like
+//! all others, so that member can withhold a command, but not forge one.
 
+use crate::RegistryHandle;
 use crate::state_machine::{Shared, StateMachine, progress};
-use crate::types::{LogId, Peer, StoredMembership, Vote};
+use crate::types::{Entry, LogId, Peer, Proposal, StoredMembership, Vote};
 use crate::wire;
 use crate::wire::{WireProgress, WireVote};
 use consensus_base::envelope::Federation;
+use consensus_base::time::Timestamp;
 use consensus_registry::kv::{KvWrite as _, Overlay};
 use consensus_registry::{MemberRecord, Recovery, Refusal, RegistryReader, RegistryState, Standing, keys};
 use consensus_store::{LogDb, LogMark, StateDb, StoreError};
 use futures::future::BoxFuture;
-use openraft::Membership;
 use openraft::storage::RaftStateMachine as _;
+use openraft::{EntryPayload, Membership};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -27,6 +32,46 @@ pub const RESTORED: &str = "restored";
 const BATCH_BYTES: usize = 4 << 20;
 /// Block cache size during recovery, in bytes.
 const CACHE_BYTES: usize = 16 << 20;
+
+/// Size of one page of [`RegistryHandle::applied_commands`], in bytes.
+const PAGE_BYTES: usize = 256 << 10;
+/// No signature covers an entry's time, which the registry's own follows. It may be this far after the recovery's, in ms.
+const STAMP_AHEAD_MS_MAX: u64 = 600_000;
+
+/// Consecutive entries of another member's log.
+#[derive(Debug, Clone, Default)]
+pub struct LaterEntries {
+    /// The index of the first.
+    pub first: u64,
+    /// The content of each. It is empty for Raft's own entries.
+    pub commands: Vec<Vec<u8>>,
+}
+
+impl RegistryHandle {
+    /// The index after the last entry that the stopped replica in `dir` has applied.
+    pub fn next_index(dir: &Path) -> Result<u64, RecoverError> {
+        if !dir.join("state").exists() {
+            return Err(RecoverError::NotWhole("it has no state"));
+        }
+        let state = StateDb::open(&dir.join("state"), CACHE_BYTES)?;
+        Ok(progress(&state.reader()).map_err(RecoverError::Log)?.0.map_or(0, |id| id.index() + 1))
+    }
+
+    /// A page of the applied entries from index `first`, for [`LaterEntries`]. `None` if the log no longer has them. Blocking.
+    pub fn applied_commands(&self, first: u64) -> std::io::Result<Option<Vec<Vec<u8>>>> {
+        let until = self.applied_index() + 1;
+        if first >= until {
+            return Ok(Some(Vec::new()));
+        }
+
+        let command = |entry: Entry| match entry.payload {
+            EntryPayload::Normal(proposal) => proposal.0.to_vec(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => Vec::new(),
+        };
+        let page = self.inner.again.log().since(first, until, PAGE_BYTES)?;
+        Ok(page.map(|(_, entries)| entries.into_iter().map(command).collect()))
+    }
+}
 
 /// Why a recovery failed. The stopped replica is unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -58,11 +103,13 @@ pub struct Recovered {
     pub roster: Vec<MemberRecord>,
 }
 
-/// Builds the next epoch's registry in `next` from the one in `registry`, which is only read. Neither may be in use.
+/// Builds the next epoch's registry in `next` from the one in `registry`, which is only read, and those of `later` that
+/// continue it. Neither folder may be in use.
 pub fn recover<'a>(
     registry: &'a Path,
     next: &'a Path,
     recovery: &'a Recovery,
+    later: &'a LaterEntries,
 ) -> BoxFuture<'a, Result<Recovered, RecoverError>> {
     Box::pin(async move {
         if !registry.join("state").exists() {
@@ -71,6 +118,7 @@ pub fn recover<'a>(
         StateDb::open(&registry.join("state"), CACHE_BYTES)?.copy_to(&next.join("state"))?;
         let state = StateDb::open(&next.join("state"), CACHE_BYTES)?;
         let voted = apply_log(&registry.join("log"), &state).await?;
+        apply_later(later, recovery.at, &state).await?;
         let (applied, _) = progress(&state.reader()).map_err(RecoverError::Log)?;
         let applied = applied.ok_or(RecoverError::NotWhole("nothing was ever applied"))?;
 
@@ -100,12 +148,7 @@ pub fn recover<'a>(
     })
 }
 
-/// Applies the log entries after the state's applied index. Returns the term of the replica's last vote.
-async fn apply_log(log: &Path, state: &StateDb) -> Result<u64, RecoverError> {
-    if !log.exists() {
-        return Ok(0);
-    }
-    let log = LogDb::open(log)?;
+fn machine_of(state: &StateDb) -> Result<StateMachine, RecoverError> {
     let summary = RegistryState::summary(&state.reader());
     let shared = Shared {
         // The placeholder is never used: without a summary, the log starts with the genesis.
@@ -116,7 +159,48 @@ async fn apply_log(log: &Path, state: &StateDb) -> Result<u64, RecoverError> {
         verified: Mutex::default(),
         refusals: OnceLock::new(),
     };
-    let mut machine = StateMachine::open(state.clone(), Arc::new(shared)).map_err(RecoverError::Log)?;
+    StateMachine::open(state.clone(), Arc::new(shared)).map_err(RecoverError::Log)
+}
+
+/// Applies the entries of `later` that follow the state's applied index, up to the first that is invalid.
+async fn apply_later(later: &LaterEntries, now: Timestamp, state: &StateDb) -> Result<(), RecoverError> {
+    let (applied, _) = progress(&state.reader()).map_err(RecoverError::Log)?;
+    let (Some(applied), Some(summary)) = (applied, RegistryState::summary(&state.reader())) else { return Ok(()) };
+    let next = applied.index() + 1;
+    let Some(known) = next.checked_sub(later.first) else { return Ok(()) };
+
+    let is_valid = |command: &[u8]| {
+        let opened = consensus_registry::Entry::open_known(command, &summary.federation, |_| false);
+        opened.is_ok_and(|entry| entry.stamp.0 <= now.0.saturating_add(STAMP_AHEAD_MS_MAX))
+    };
+
+    let mut entries = Vec::new();
+    for (index, command) in (next..).zip(later.commands.iter().skip(known as usize)) {
+        let payload = if command.is_empty() {
+            EntryPayload::Blank
+        } else if is_valid(command) {
+            EntryPayload::Normal(Proposal(command.clone().into()))
+        } else {
+            tracing::warn!(index, "another member returned an invalid log entry; ignoring it and all later ones");
+            break;
+        };
+        let log_id = LogId::new_term_index(applied.committed_leader_id().term, index);
+        entries.push(Ok((Entry { log_id, payload }, None)));
+    }
+
+    if entries.is_empty() {
+        return Ok(());
+    }
+    machine_of(state)?.apply(futures::stream::iter(entries)).await.map_err(RecoverError::Log)
+}
+
+/// Applies the log entries after the state's applied index. Returns the term of the replica's last vote.
+async fn apply_log(log: &Path, state: &StateDb) -> Result<u64, RecoverError> {
+    if !log.exists() {
+        return Ok(0);
+    }
+    let log = LogDb::open(log)?;
+    let mut machine = machine_of(state)?;
     let mut next = progress(&state.reader()).map_err(RecoverError::Log)?.0.map_or(0, |id| id.index() + 1);
     loop {
         let entries = log.entries(next, u64::MAX, BATCH_BYTES)?;

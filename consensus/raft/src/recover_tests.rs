@@ -1,6 +1,6 @@
 //! Recovery from a lost quorum: one replica continues, the others copy it, and the previous epoch becomes invalid.
 
-use crate::recover::{RecoverError, Recovered, recover};
+use crate::recover::{LaterEntries, RecoverError, Recovered, recover};
 use crate::tests::{Ring, TIMEOUT, key};
 use crate::{RegistryHandle, Role};
 use consensus_base::envelope::{Envelope, StatementKind};
@@ -22,7 +22,16 @@ fn recovery(ring: &Ring, founder: u64, voters: &[u64]) -> Recovery {
 
 /// Recovers a member that was stopped a moment ago and may still hold its files.
 async fn recovered(ring: &Ring, next: &Path, recovery: &Recovery) -> Result<Recovered, RecoverError> {
-    let attempt = async || match recover(&ring.path(recovery.founder.0), next, recovery).await {
+    recovered_with(ring, next, recovery, &LaterEntries::default()).await
+}
+
+async fn recovered_with(
+    ring: &Ring,
+    next: &Path,
+    recovery: &Recovery,
+    later: &LaterEntries,
+) -> Result<Recovered, RecoverError> {
+    let attempt = async || match recover(&ring.path(recovery.founder.0), next, recovery, later).await {
         Err(error @ RecoverError::Store(_)) => {
             let _ = std::fs::remove_dir_all(next);
             Err(error)
@@ -88,4 +97,42 @@ async fn one_replica_recovers_and_the_others_rejoin_under_new_ids() {
     let (last, _) = ring.registration(4);
     ring.handle(1).propose(last, TIMEOUT).await.unwrap();
     assert!([Role::Leader, Role::Voter].contains(&ring.handle(1).freshness().role));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outdated_replica_takes_the_later_entries_of_another_up_to_a_forged_one() {
+    let mut ring = Ring::of(3).await;
+    ring.voters(3).await;
+    ring.until("a complete replica", |ring| ring.handle(3).reader().roster().len() == 3).await;
+    ring.stop(3).await;
+
+    let mut keys = Vec::new();
+    for number in 1..=2 {
+        let (registration, key) = ring.registration(number);
+        ring.handle(1).propose(registration, TIMEOUT).await.unwrap();
+        keys.push(key);
+    }
+    ring.until("both entries", |ring| ring.handle(1).reader().identifier(&keys[1]).is_some()).await;
+
+    // The entries begin before the end of the outdated replica. The last command is altered.
+    let mut later = LaterEntries { first: 1, commands: ring.handle(1).applied_commands(1).unwrap().unwrap() };
+    let last = later.commands.iter_mut().rfind(|command| !command.is_empty()).unwrap();
+    *last.last_mut().unwrap() ^= 1;
+    for member in 1..=2 {
+        ring.stop(member).await;
+    }
+
+    let at = crate::clock::wall();
+    let proposal = Proposal::Recover { epoch: 1, founder: MemberId(3) };
+    let vote = Vote { motion: proposal, reason: String::new(), until: Timestamp(at.0 + 1_000) };
+    let votes = vec![Envelope::seal(StatementKind::Vote, ring.federation, &key(3), 1, vote.to_bytes()).to_bytes()];
+    let decided = Recovery { epoch: 1, founder: MemberId(3), at, votes };
+
+    let parent = tempfile::tempdir().unwrap();
+    let next = parent.path().join("next");
+    let recovered = recovered_with(&ring, &next, &decided, &later).await.unwrap();
+    go_on(&mut ring, 3, &next, &recovered).await;
+
+    let reader = ring.handle(3).reader();
+    assert_eq!([0, 1].map(|at| reader.identifier(&keys[at]).is_some()), [true, false]);
 }

@@ -1,7 +1,7 @@
 //! The holds in `causeway restore --status`, and `causeway restore --release`.
 
 use crate::http::Method;
-use node_api::backups::{ProjectHoldView, RestoreHolds};
+use node_api::backups::{ProjectHoldView, ReleasedHolds, RestoreHolds};
 use node_api::elastic::ElasticPool;
 use node_cli::Context;
 use node_cli::client::{Extra, encode};
@@ -59,14 +59,17 @@ pub(super) async fn show(holds: &[ProjectHoldView], context: &Context) -> Result
 
 pub(super) async fn release(projects: &[String], context: &Context) -> Result<Exit, CliError> {
     let client = context.client()?;
-    // The caller may have the right to release a project, but not to read all holds.
-    let holds = fetch(context).await.unwrap_or_default();
-
     for project in projects {
-        client.call(Method::DELETE, &format!("/v1/restore/holds/{}", encode(project)), Extra::default()).await?;
-        context.output.say(format!("released project {project}"));
+        let path = format!("/v1/restore/holds/{}", encode(project));
+        let response = client.call(Method::DELETE, &path, Extra::default()).await?;
+        let released: ReleasedHolds = serde_json::from_value(response).map_err(anyhow::Error::from)?;
 
-        for task in holds.iter().filter(|hold| hold.project == *project).flat_map(|hold| &hold.already_run) {
+        context.output.say(if released.is_partial {
+            format!("released your tasks in project {project}; its other holds wait for an administrator")
+        } else {
+            format!("released project {project}")
+        });
+        for task in &released.cancelled {
             let task = describe_task(task, context).await?;
             context.output.say(format!("cancelled task {task}, which has run since the backup; {RETRY_HINT}"));
         }

@@ -102,8 +102,8 @@ async fn a_drill_reads_the_engine_changes_nothing_and_names_what_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_with_retired_keys_fails_its_drill() {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+async fn a_backup_with_retired_keys_or_without_a_member_that_responds_fails_its_drill() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
     let file = back_up(&ring, 0, &[]);
     assert_eq!(drill(&ring, &file).0, 0);
 
@@ -111,5 +111,11 @@ async fn a_backup_with_retired_keys_fails_its_drill() {
     let (exit, report, messages) = drill(&ring, &file);
     assert!(exit == 1 && messages.contains("keys were retired"), "{report} {messages}");
 
-    assert_eq!(drill(&ring, &back_up(&ring, 0, &[])).0, 0);
+    let file = back_up(&ring, 0, &[]);
+    assert_eq!(drill(&ring, &file).0, 0);
+
+    ring.nodes[1].stop().await.unwrap();
+    ring.wait_for(0, "/v1/members/r1", |member| member["connection"] != "connected").await;
+    let (exit, report, messages) = drill(&ring, &file);
+    assert!(exit == 1 && messages.contains("no other member responded"), "{report} {messages}");
 }

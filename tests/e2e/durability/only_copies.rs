@@ -144,25 +144,17 @@ async fn a_checkpoint_is_taken_only_once_its_task_has_stopped_running() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dataset_is_left_out_only_while_a_connected_region_has_a_copy() {
+async fn a_dataset_survives_the_deletion_of_the_copy_that_it_had_at_the_backup() {
     let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
-    let backup_bytes = |ring: &Ring, options: &[&str]| back_up(ring, 0, options).metadata().unwrap().len();
 
     let copied = put_dataset(&ring, "copied", "");
     let single = put_dataset(&ring, "single", "--copies 1");
     prints(&ring, 0, "data copy copied --to r1", 0, "");
     ring.wait_for(0, "/v1/backups", |status| status["unsaved_bytes"].as_u64().unwrap() < 2 * DATASET_BYTES).await;
-    assert!(backup_bytes(&ring, &["--artifacts"]) > 2 * DATASET_BYTES);
 
-    ring.nodes[1].stop().await.unwrap();
-    ring.wait_for(0, "/v1/members/r1", |member| member["connection"] != "connected").await;
-    assert!(backup_bytes(&ring, &[]) > 2 * DATASET_BYTES);
-
-    start(&mut ring, 1).await;
-    ring.all_see_all().await.unwrap();
     let file = back_up(&ring, 0, &[]);
-    assert!((DATASET_BYTES..2 * DATASET_BYTES).contains(&file.metadata().unwrap().len()));
-    prints(&ring, 0, &format!("restore {} --drill", file.display()), 0, "elsewhere");
+    prints(&ring, 0, &format!("restore {} --drill", file.display()), 0, "passed");
+    prints(&ring, 0, "data delete copied --from r1 --yes", 0, "");
 
     lose_and_recover(&mut ring, &file.display().to_string()).await;
     assert_dataset(&ring, "single", &single).await;

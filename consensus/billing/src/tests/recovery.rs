@@ -6,6 +6,7 @@ use crate::money::{Currency, Money};
 use crate::observation::Outcome;
 use crate::payment::{Payment, PaymentKey};
 use crate::period::Calendar;
+use crate::receipt::Credit;
 use crate::recovery::{Cursor, Document, documents};
 use crate::rental::{Rental, RentalPeriod};
 use cpi::ids::{MemberId, TaskId};
@@ -178,4 +179,35 @@ fn a_recovered_run_is_metered_from_its_last_agreed_receipt() {
         world.pass(5_000);
         assert!((30_000..=35_000).contains(&world.agreed(deal)), "{}", world.agreed(deal));
     }
+}
+
+#[test]
+fn a_restored_provider_credits_no_note_twice() {
+    let cny = |micro| Money::new(micro, Currency::new("CNY")).unwrap();
+    let first = Credit { number: 1, amount_micro: 1_000 };
+    let second = Credit { number: 2, amount_micro: 500 };
+
+    let mut world = World::new(0);
+    let deal = world.start(0, 1);
+    world.pass(5_000);
+    world.end_at_buyer(deal, Some(5_000), false);
+    world.end_at_provider(deal, Some(Outcome { wall_ms: Some(5_000), ..Outcome::default() }));
+    world.pass(2_000);
+    let backup = world.nodes[1].disk.lock().rows.clone();
+
+    world.nodes[1].billing.credit(world.now, deal.run, cny(4_000), "slow", first).unwrap();
+    world.pass(2_000);
+    world.nodes[1].billing.credit(world.now, deal.run, cny(3_500), "outage", second).unwrap();
+    world.pass(2_000);
+    world.nodes[1].billing.correct(world.now, deal.run, cny(3_000), "goodwill").unwrap();
+    world.pass(2_000);
+
+    world.nodes[1].disk.lock().rows = backup;
+    world.restart(1);
+    catch_up(&mut world, 1);
+    assert_eq!(world.receipts(deal)[1].agreed().unwrap().kind.credits(), [first, second]);
+
+    world.nodes[1].billing.credit(world.now, deal.run, cny(2_000), "another reply", first).unwrap();
+    world.pass(2_000);
+    assert_eq!(world.agreed(deal), 3_000);
 }

@@ -113,3 +113,12 @@ pub struct BackupView {
     /// Whether it was written to the file system of the data folder.
     pub is_on_data_disk: bool,
 }
+
+/// The result of a release of a project's holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReleasedHolds {
+    /// The tasks that were cancelled, because they have run since the backup.
+    pub cancelled: Vec<String>,
+    /// Whether only the caller's own tasks were released, and other holds remain.
+    pub is_partial: bool,
+}

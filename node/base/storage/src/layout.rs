@@ -149,8 +149,13 @@ const PADDED_ESCROWED: &([Table; ESCROWS.len()], usize) = &{
 };
 
 /// The small files that are in escrow too. A `*` stands for any name.
-pub const ESCROWED_FILES: &[&str] =
-    &["plugins/files/*/*/checkpoint-interval", "plugins/files/*/*/journal.json", "plugins/remote/passes.json"];
+pub const ESCROWED_FILES: &[&str] = &[
+    "keys/vault.key",
+    "plugins/files/*/*/checkpoint-interval",
+    "plugins/files/*/*/journal.json",
+    "plugins/remote/passes.json",
+    "vault",
+];
 
 impl Entry {
     fn covers(&self, path: &str) -> bool {

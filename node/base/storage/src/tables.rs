@@ -82,7 +82,7 @@ tables! {
 
     // node-alerts
     /// Alerts, and the highest id used.
-    ALERTS = b'l', Omitted(History);
+    ALERTS = b'l';
 
     // node-artifacts
     /// The projects that uploaded each artifact.
@@ -103,6 +103,8 @@ tables! {
     ESCROW = 0x93, Omitted(Local);
     /// Copies of the tasks that have no other custodian, for the escrow.
     ESCROWED_TASKS = 0x94;
+    /// The members that get this region's deposits.
+    ESCROW_HOLDERS = 0x88;
     /// How many version numbers restores have skipped, and how many of those each counter has passed.
     SKIPPED_VERSIONS = 0x95;
 
@@ -128,9 +130,9 @@ tables! {
     /// The bookings that its projects have bought or requested.
     BOUGHT_BOOKINGS = 0xf5;
     /// Credit notes, by task.
-    CREDIT_NOTES = 0xe0, Omitted(Ledger);
+    CREDIT_NOTES = 0xe0;
     /// Index of the credit notes that are yet to be decided, issued or reported.
-    OPEN_CREDIT_NOTES = 0xe1, Omitted(Ledger);
+    OPEN_CREDIT_NOTES = 0xe1;
     /// The metered machines and reservations.
     ALLOCATIONS = b'm', Omitted(Ledger);
     /// Pools' tariffs and projects' budgets.
@@ -168,7 +170,7 @@ tables! {
     /// The ids of the evidence that has been counted, by day.
     CREDIT_SEEN = b'H', Omitted(History);
     /// Daily sums of evidence, other members' ratings, appeals and probes.
-    CREDIT_STATE = b'I', Omitted(History);
+    CREDIT_STATE = b'I', Only(&[b"a", b"p"], History);
 
     // node-http
     /// The networks from which each token was used and each user logged in.
@@ -196,7 +198,7 @@ tables! {
     /// The default images and architectures that were set for pools at run time.
     POOL_SOFTWARE = 0xdb;
     /// The disputes of identifiers that this region raised, and their events.
-    IDENTIFIER_DISPUTES = b'U', Omitted(History);
+    IDENTIFIER_DISPUTES = b'U';
 
     // node-mail
     /// Mail that the relay has not accepted yet.
@@ -206,7 +208,7 @@ tables! {
     /// Signed votes on membership proposals.
     VOTES = b'v', Omitted(AtPeers);
     /// Invitations that this member issued, until they expire.
-    INVITATIONS = b'i', Omitted(ReadEarly);
+    INVITATIONS = b'i';
     /// How long each member has been away or on probation, as this node has measured.
     ATTENDANCE = 0x97, Omitted(History);
 
@@ -216,7 +218,7 @@ tables! {
 
     // node-orders
     /// Work orders, their templates and their unsent notifications.
-    ORDERS = b'w', Omitted(NeedsFiles);
+    ORDERS = b'w';
     /// The content of orders' attachments.
     ORDER_ATTACHMENTS = b'x', Omitted(Large);
 
@@ -320,19 +322,19 @@ tables! {
 
     // node-supply
     /// Operations on machines.
-    OPERATIONS = b'M', Omitted(Large);
+    OPERATIONS = b'M';
     /// The project of each machine and reservation.
-    MACHINE_OWNERS = b'k', Omitted(Large);
+    MACHINE_OWNERS = b'k';
     /// The last revision of each operation that its webhook acknowledged.
-    WEBHOOK_DELIVERIES = b'W', Omitted(History);
+    WEBHOOK_DELIVERIES = b'W';
     /// Plugins that were registered over HTTP.
-    PLUGINS = b'P', Omitted(NeedsFiles);
+    PLUGINS = b'P';
     /// The current and previous program of each plugin that was swapped.
-    PLUGIN_VERSIONS = b'V', Omitted(NeedsFiles);
+    PLUGIN_VERSIONS = b'V';
     /// The registered plugins that `causeway adapter add` made.
-    ADDED_ADAPTERS = b'@', Omitted(NeedsFiles);
+    ADDED_ADAPTERS = b'@';
     /// The address of the runner gateway that `causeway adapter add` opened.
-    ADDED_GATEWAY = b'^', Omitted(NeedsFiles);
+    ADDED_GATEWAY = b'^';
     /// Plain machines that have joined this region's pools.
     WORKERS = b'~';
     /// By what each worker is known from copies of its folder.
@@ -388,7 +390,7 @@ tables! {
     /// Idempotency keys that outlive their task, by submission time.
     EXPIRING_TASK_KEYS = b'X', Omitted(Large);
     /// The negotiator's own state across restarts.
-    NEGOTIATOR_STATE = b'N', Only(&[b"cordon/", b"draining"], Local);
+    NEGOTIATOR_STATE = b'N', Only(&[b"cordon/", b"draining", b"evicted/"], Local);
     /// The leases that were extended through the node's last stop.
     EXTENDED_LEASES = 0xa0, Omitted(Local);
     /// Tasks of other origins for which this node is a custodian.
@@ -406,7 +408,9 @@ tables! {
     /// Up to release 0.5.0, when anybody last downloaded each artifact.
     ARTIFACT_DOWNLOADS = 0xba, Omitted(History);
     /// When each user last received the whole of an artifact.
-    ARTIFACT_RECEIPTS = 0xb5, Omitted(History);
+    ARTIFACT_RECEIPTS = 0xb5, Omitted(Large);
+    /// Copies of the newest of those, for the escrow.
+    ESCROWED_RECEIPTS = 0x87;
     /// Arrays, and tasks that wait for other tasks.
     DEFERRED_TASKS = b'+';
     /// The kind and the quote with which each of those was admitted.

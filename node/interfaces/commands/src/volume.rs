@@ -257,7 +257,7 @@ fn show(context: &Context, mut shown: Value, columns: &[Column], name: &str) -> 
 
             let protection = serde_json::from_value::<VolumeProtection>(volume["protection"].clone()).ok();
             if let Some(protection) = &protection {
-                volume["copies"] = snapshots::copies_text(protection.copies).into();
+                volume["copies"] = snapshots::copies_text(protection).into();
                 volume["snapshot_at"] = protection.snapshot_at.clone().into();
             }
 

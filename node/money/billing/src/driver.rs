@@ -327,6 +327,7 @@ impl Driver {
             Input::Decided(decision, reply) => {
                 let result = match decision {
                     Decision::Correct(run, amount, note) => self.billing.correct(now(), run, amount, &note),
+                    Decision::Credit(run, total, note, credit) => self.billing.credit(now(), run, total, &note, credit),
                     Decision::Approve(run, amount) => self.billing.approve(run, &amount),
                     Decision::EndPeriod(run) => self.billing.end_period(run),
                     Decision::Rent(volume, rental, mut periods) => {

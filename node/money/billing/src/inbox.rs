@@ -31,6 +31,8 @@ const STEP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// An operator's decision.
 pub(crate) enum Decision {
     Correct(Attempt, Money, String),
+    /// A correction that issues a credit note.
+    Credit(Attempt, Money, String, consensus_billing::receipt::Credit),
     Approve(Attempt, Money),
     /// Ends the open period of a machine.
     EndPeriod(Attempt),

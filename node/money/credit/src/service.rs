@@ -89,7 +89,12 @@ pub struct Credit {
 impl Credit {
     /// Loads the stored state and registers the metrics.
     pub fn open(parts: CreditParts, metrics: &Metrics) -> Result<Self, ApiError> {
-        let state = Shared::new(watch::Sender::new(Arc::new(State::load(&parts.records, &parts.federation, now())?)));
+        let stored = State::load(&parts.records, &parts.federation, now())?;
+        let mut draft = Draft::new(&parts.records, &stored, now());
+        crate::appeals::apply_restored(&mut draft)?;
+        let state = draft.commit()?.unwrap_or(stored);
+
+        let state = Shared::new(watch::Sender::new(Arc::new(state)));
         let (probing, writing) = Default::default();
         let credit =
             Self { parts: Shared::new(parts), metrics: CreditMetrics::register(metrics), probing, state, writing };

@@ -182,6 +182,11 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
+    /// Keeps later entries from taking `number`.
+    pub fn reserve(&mut self, number: u64) {
+        self.state.last_number = self.state.last_number.max(number);
+    }
+
     /// Reads a stored entry.
     pub fn entry(&self, subject: &Subject, number: u64) -> Result<Option<Entry>, ApiError> {
         HISTORY.get(self.records, &(subject.to_string(), number)).map_err(internal)

@@ -84,6 +84,13 @@ pub struct Contents {
     pub warnings: Vec<String>,
 }
 
+impl Contents {
+    pub(crate) fn leave_to_other_regions(&mut self, pins: &BTreeSet<TaskId>) {
+        self.copied_datasets.clone_from(pins);
+        self.warnings.push("for lack of room, it relies on other regions' copies of datasets".to_owned());
+    }
+}
+
 /// The room that a file takes in an archive.
 pub(crate) fn entry_bytes(size: u64) -> u64 {
     BLOCK_BYTES + size.next_multiple_of(BLOCK_BYTES)

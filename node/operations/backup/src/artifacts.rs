@@ -33,6 +33,8 @@ pub(crate) enum Elsewhere {
 pub(crate) struct Artifacts {
     files: StoreFiles,
     digests: Vec<ContentDigest>,
+    /// Those that it takes only if there is room.
+    optional: Vec<ContentDigest>,
     elsewhere: Elsewhere,
     /// The chunks that the backup has, or goes without.
     handled: BTreeMap<StoredChunk, bool>,
@@ -59,17 +61,20 @@ impl Artifacts {
     pub fn list(
         data_dir: &Path,
         left_out: &BTreeSet<ContentDigest>,
+        optional: &BTreeSet<ContentDigest>,
         elsewhere: Elsewhere,
     ) -> Result<Option<Self>, BackupError> {
         let root = data_dir.join("artifacts");
         let Some(files) = StoreFiles::open(&root, &crate::artifacts_key(data_dir)).map_err(at(&root))? else {
             return Ok(None);
         };
-        let digests = Vec::from_iter(files.digests().map_err(at(&root))?.difference(left_out).copied());
+        let stored = files.digests().map_err(at(&root))?;
+        let digests = Vec::from_iter(stored.difference(left_out).copied());
+        let optional = Vec::from_iter(stored.intersection(optional).copied());
 
         let mut disk_bytes = 0;
         let mut chunks = BTreeSet::new();
-        for digest in &digests {
+        for digest in digests.iter().chain(&optional) {
             let Ok(Some((name, file))) = files.open_artifact(digest) else { continue };
             disk_bytes += file.metadata().map_or(0, |file| entry_bytes(file.len()));
             chunks.extend(files.chunks_of(digest, &name, &file).unwrap_or_default());
@@ -83,13 +88,36 @@ impl Artifacts {
                 engine_bytes += entry_bytes(chunk.object_bytes);
             }
         }
-        Ok(Some(Self { files, digests, elsewhere, handled: BTreeMap::new(), disk_bytes, engine_bytes }))
+        Ok(Some(Self { files, digests, optional, elsewhere, handled: BTreeMap::new(), disk_bytes, engine_bytes }))
     }
 
     /// Returns those that a restore would bring back whole.
-    pub fn write(mut self, output: &mut Output<'_>) -> Result<Vec<ContentDigest>, BackupError> {
+    pub fn write_needed(&mut self, output: &mut Output<'_>) -> Result<Vec<ContentDigest>, BackupError> {
+        let digests = std::mem::take(&mut self.digests);
+        self.write(digests, output)
+    }
+
+    /// Adds those that fit to `taken`, and returns whether all did.
+    pub fn write_optional(
+        &mut self,
+        output: &mut Output<'_>,
+        taken: &mut Vec<ContentDigest>,
+    ) -> Result<bool, BackupError> {
+        let digests = std::mem::take(&mut self.optional);
+        let count = taken.len() + digests.len();
+
+        output.is_optional = true;
+        taken.extend(self.write(digests, output)?);
+        Ok(taken.len() == count)
+    }
+
+    fn write(
+        &mut self,
+        digests: Vec<ContentDigest>,
+        output: &mut Output<'_>,
+    ) -> Result<Vec<ContentDigest>, BackupError> {
         let mut taken = Vec::new();
-        for digest in std::mem::take(&mut self.digests) {
+        for digest in digests {
             match self.write_one(&digest, output) {
                 Ok(true) => taken.push(digest),
                 Ok(false) => {}

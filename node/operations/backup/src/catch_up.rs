@@ -50,6 +50,14 @@ pub trait HeldFeatures: Send + 'static {
     fn hold_elastic_pools(&self, records: &Records) -> Result<(), StoreError>;
 }
 
+#[derive(Default)]
+struct MergedEscrow {
+    /// `None` if there is no deposit, if it was withdrawn, or if a silent holder may have a newer one.
+    confirmed: Option<Confirmed>,
+    /// Whether it has changed the records.
+    is_news: bool,
+}
+
 /// Catches up after a restore, and keeps the report. It does nothing on a node that is not behind.
 #[derive(Clone)]
 pub struct CatchUp {
@@ -81,10 +89,10 @@ impl CatchUp {
         let began = Instant::now();
         let is_first_start = this.report().is_some_and(|report| report.skipped_versions == 0);
         let awaited_escrow = this.awaits_escrow();
-        let confirmed = this.merge_escrow(data_dir).await?;
+        let MergedEscrow { confirmed, is_news } = this.merge_escrow(data_dir).await?;
 
         // A later start without news must not bring back the holds that were released.
-        if is_first_start || (awaited_escrow && !this.awaits_escrow()) {
+        if is_first_start || is_news || (awaited_escrow && !this.awaits_escrow()) {
             let held = this.clone();
             tokio::task::spawn_blocking(move || held.place_holds(confirmed.as_ref(), &features)).await??;
         }
@@ -147,13 +155,14 @@ impl CatchUp {
         Ok(())
     }
 
-    async fn search_at_start(&self) -> Result<Search, Failure> {
+    /// Also returns the members that have not responded.
+    async fn search_at_start(&self) -> Result<(Search, Vec<MemberId>), Failure> {
         let began = Instant::now();
         let mut search = Search::default();
         let mut wait = ESCROW_WAIT;
         loop {
             let silent = self.ask_for_escrow(&mut search).await?;
-            if search.newest.is_some() {
+            if search.newest.is_some() && !escrow::has_holder_among(self.tasks.records(), &silent)? {
                 wait = START_WAIT.0;
             } else if silent.iter().any(|member| self.mesh.is_connected(*member)) {
                 // It may be restarting in this node's new epoch.
@@ -161,35 +170,45 @@ impl CatchUp {
             }
 
             if silent.is_empty() || began.elapsed() >= wait {
-                return Ok(search);
+                return Ok((search, silent));
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
     /// Merges the escrow if a member returns it. Version numbers are skipped in any case, because some may have been issued
-    /// while no holder could be reached. Returns `None` if there is no deposit, or if it was withdrawn.
-    async fn merge_escrow(&self, data_dir: PathBuf) -> Result<Option<Confirmed>, Failure> {
-        let mut confirmed = None;
+    /// while no holder could be reached.
+    async fn merge_escrow(&self, data_dir: PathBuf) -> Result<MergedEscrow, Failure> {
+        let mut outcome = MergedEscrow::default();
         if self.awaits_escrow() {
-            let search = self.search_at_start().await?;
+            let (search, silent) = self.search_at_start().await?;
             let is_withdrawn = search.is_withdrawn();
             if let Some(deposit) = search.newest {
                 let tasks = self.tasks.clone();
                 let me = self.mesh.me();
-                let merge = move || -> Result<(Confirmed, u64), Failure> {
-                    if let Some(last) = restore::last(tasks.records())? {
-                        holds::lift(tasks.records(), last.restored_at_ms)?;
+                outcome.is_news = deposit.is_news();
+
+                let merge = move || -> Result<(Option<Confirmed>, u64), Failure> {
+                    let records = tasks.records();
+                    let rows = deposit.merge(records, &data_dir)?;
+                    let merged = tasks.merge_escrowed(me)?.tasks;
+                    if escrow::has_holder_among(records, &silent)? {
+                        return Ok((None, merged));
                     }
-                    Ok((deposit.merge(tasks.records(), &data_dir)?, tasks.merge_escrowed(me)?.tasks))
+
+                    if let Some(last) = restore::last(records)? {
+                        holds::lift(records, last.restored_at_ms)?;
+                    }
+                    deposit.conclude(records)?;
+                    Ok((Some(rows), merged))
                 };
 
                 let (rows, merged) = tokio::task::spawn_blocking(merge).await??;
-                confirmed = (!is_withdrawn).then_some(rows);
                 self.update(|report| {
-                    report.objects = ObjectsState::Recovered;
+                    report.objects = if rows.is_some() { ObjectsState::Recovered } else { ObjectsState::Waiting };
                     report.tasks += merged;
                 });
+                outcome.confirmed = rows.filter(|_| !is_withdrawn);
             }
         } else {
             self.give_up_escrow()?;
@@ -203,7 +222,7 @@ impl CatchUp {
             records.commit(batch).await?;
             self.update(|report| report.skipped_versions = count);
         }
-        Ok(confirmed)
+        Ok(outcome)
     }
 
     /// Fetches the rest, and returns when no member is awaited or after it has cancelled `restart`. `accounts` is `None`
@@ -243,7 +262,8 @@ impl CatchUp {
             let members = self.members(RestoreState::Billing);
             if self.awaits_escrow() {
                 let silent = self.ask_for_escrow(&mut search).await?;
-                if search.newest.is_some() {
+                let awaits_holder = escrow::has_holder_among(self.tasks.records(), &silent)?;
+                if search.newest.as_ref().is_some_and(|deposit| deposit.is_news() || !awaits_holder) {
                     tracing::warn!("a member returned this region's objects; restarting to merge them");
                     restart.cancel();
                     return Ok(());

@@ -73,6 +73,8 @@ pub(crate) struct Scope {
     pub artifacts: bool,
     /// Also what the selection leaves out, and outputs in transit.
     pub everything: bool,
+    /// The datasets that another region has too. A backup that has no room for them is still complete.
+    pub copied: bool,
     /// The chunks that are in a storage engine.
     pub engine: bool,
     pub volumes: bool,
@@ -82,14 +84,15 @@ impl Scope {
     /// What was asked for, and then the smaller scopes to try if that fails. The last has only the records.
     pub fn in_order(sources: &Sources) -> Vec<Self> {
         let engine = has_engine(&sources.data_dir, &sources.storage);
+        let copied = !sources.selection.copied.is_empty();
         let wanted = match sources.artifacts {
-            BackupArtifacts::Auto => Self { artifacts: true, everything: false, engine, volumes: true },
-            BackupArtifacts::All => Self { artifacts: true, everything: true, engine, volumes: true },
+            BackupArtifacts::Auto => Self { artifacts: true, everything: false, copied, engine, volumes: true },
+            BackupArtifacts::All => Self { artifacts: true, everything: true, copied: false, engine, volumes: true },
             // The chunks in an engine are useless without their lists, which are among the artifacts.
-            BackupArtifacts::None => Self { artifacts: engine, ..Self::default() },
+            BackupArtifacts::None => Self { artifacts: engine, copied: copied && engine, ..Self::default() },
         };
 
-        let only_copies = Self { everything: false, ..wanted };
+        let only_copies = Self { everything: false, copied: false, ..wanted };
         let mut scopes = vec![wanted, only_copies, Self { engine: false, ..only_copies }, Self::default()];
         scopes.dedup();
         scopes
@@ -119,10 +122,13 @@ impl<'a> Plan<'a> {
         if scope.artifacts {
             let nothing = Selection::default();
             let selection = if scope.everything { &nothing } else { &sources.selection };
-            contents.copied_datasets.clone_from(&selection.copied_datasets);
+            let optional = if scope.copied { &selection.copied } else { &nothing.copied };
+            if !scope.copied && !selection.copied.is_empty() {
+                contents.leave_to_other_regions(&selection.copied_datasets);
+            }
 
             let elsewhere = find_engine(sources, scope, &mut contents);
-            artifacts = Artifacts::list(&sources.data_dir, &selection.left_out, elsewhere)?;
+            artifacts = Artifacts::list(&sources.data_dir, &selection.left_out, optional, elsewhere)?;
         }
         let (disk_bytes, engine_bytes) = artifacts.as_ref().map_or((0, 0), |it| (it.disk_bytes, it.engine_bytes));
 
@@ -145,7 +151,8 @@ impl<'a> Plan<'a> {
             manifest.shared_folder = Some(shared.files.root.to_string_lossy().into_owned());
         }
 
-        let mut output = Output { writer: Writer::new(out), contents: self.contents, shared, stop: &sources.stop };
+        let writer = Writer::new(out);
+        let mut output = Output { writer, contents: self.contents, shared, stop: &sources.stop, is_optional: false };
         output.writer.add_bytes(MANIFEST, &serde_json::to_vec_pretty(&manifest).expect("plain fields"))?;
         output.writer.add_bytes(CONFIG, &std::fs::read(&sources.config).map_err(at(&sources.config))?)?;
         if let Some(shared) = shared {
@@ -153,9 +160,17 @@ impl<'a> Plan<'a> {
         }
         tree::write(sources, scope, &mut output.writer)?;
 
-        let artifacts = self.artifacts.map(|it| it.write(&mut output)).transpose()?.unwrap_or_default();
+        let mut stored = self.artifacts;
+        let mut artifacts = stored.as_mut().map(|it| it.write_needed(&mut output)).transpose()?.unwrap_or_default();
         for id in self.volumes {
             volumes::pack(&sources.data_dir, id, &mut output)?;
+        }
+
+        // These come last, so that they take no room from files without another copy.
+        if let Some(stored) = &mut stored
+            && !stored.write_optional(&mut output, &mut artifacts)?
+        {
+            output.contents.leave_to_other_regions(&sources.selection.copied_datasets);
         }
 
         let Output { mut writer, contents, .. } = output;

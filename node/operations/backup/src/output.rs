@@ -25,6 +25,8 @@ pub(crate) struct Output<'a> {
     pub contents: Contents,
     pub shared: Option<&'a SharedWriter>,
     pub stop: &'a CancellationToken,
+    /// Whether the backup is complete without the files that are being written.
+    pub is_optional: bool,
 }
 
 impl Output<'_> {
@@ -58,7 +60,7 @@ impl Output<'_> {
     }
 
     pub fn note_gap(&mut self, gap: String) {
-        if !self.contents.gaps.contains(&gap) {
+        if !self.is_optional && !self.contents.gaps.contains(&gap) {
             self.contents.gaps.push(gap);
         }
     }

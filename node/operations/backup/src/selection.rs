@@ -16,11 +16,13 @@ use std::path::Path;
 
 const FILE: &str = "selection.json";
 
-/// What a backup leaves out unless it is asked for everything.
+/// What a backup can do without.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Selection {
     /// Caches, the checkpoints of running tasks, and the parts of `copied_datasets` that nothing else needs.
     pub(crate) left_out: BTreeSet<ContentDigest>,
+    /// Those parts. The other copy may be deleted before the next backup, so they are taken if there is room.
+    pub(crate) copied: BTreeSet<ContentDigest>,
     /// The pins of the versions of which a connected region has confirmed a copy.
     pub(crate) copied_datasets: BTreeSet<TaskId>,
 }
@@ -47,7 +49,7 @@ pub(crate) struct Selector {
 }
 
 impl Selector {
-    /// Also returns the sizes of the artifacts that a backup would take. Blocking.
+    /// Also returns the sizes of the artifacts that a backup must take. Blocking.
     pub fn select(&self) -> (Selection, BTreeMap<ContentDigest, u64>) {
         let is_connected = |member| self.mesh.is_connected(member);
         let copied_datasets = node_datasets::pins_of_copied_versions(&self.records, self.mesh.me(), &is_connected);
@@ -62,6 +64,11 @@ impl Selector {
         let can_spare = |pin, digest| copied_datasets.contains(&pin) || is_checkpoint(pin, digest);
         let artifacts = ProjectArtifacts::new(self.store.clone(), self.records.clone());
         let (needed, left_out) = artifacts.divide_for_backup(&can_spare);
-        (Selection { left_out, copied_datasets }, needed)
+
+        let mut copied = BTreeSet::new();
+        if !copied_datasets.is_empty() {
+            copied = &left_out - &artifacts.divide_for_backup(&is_checkpoint).1;
+        }
+        (Selection { left_out, copied, copied_datasets }, needed)
     }
 }

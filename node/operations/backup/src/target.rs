@@ -44,7 +44,7 @@ pub fn create_file(sources: &Sources, file: &Path) -> Result<Summary, BackupErro
     publish(draft, summary, file)
 }
 
-/// Tries one scope after the other. The first failure is a gap of the backup that succeeds.
+/// Tries one scope after the other. The first failure to take needed files is a gap of the backup that succeeds.
 pub(crate) fn write_draft(
     sources: &Sources,
     file: &Path,
@@ -60,6 +60,7 @@ pub(crate) fn write_draft(
         match attempt {
             Ok(written) => return Ok(written),
             Err(BackupError::Interrupted) => return Err(BackupError::Interrupted),
+            Err(_) if scope.copied => {}
             Err(error) => failure = failure.or(Some(error)),
         }
     }

@@ -72,8 +72,13 @@ impl Folder {
 
     fn write(&self, out: &mut dyn Write, shared: &SharedWriter, files: &[&str]) -> Result<(), BackupError> {
         let stop = CancellationToken::new();
-        let mut output =
-            Output { writer: Writer::new(out), contents: Contents::default(), shared: Some(shared), stop: &stop };
+        let mut output = Output {
+            writer: Writer::new(out),
+            contents: Contents::default(),
+            shared: Some(shared),
+            stop: &stop,
+            is_optional: false,
+        };
 
         let manifest = json!({
             "format": 2, "created_at": "2027-01-01T00:00:00Z", "federation": "lab", "region": "a", "member": "m1",

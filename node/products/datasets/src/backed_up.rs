@@ -54,7 +54,7 @@ pub fn backed_up_datasets(records: &Records, store: &ArtifactStore, me: MemberId
     datasets
 }
 
-/// The pins of this home's copies that a backup can leave out, because a connected region has confirmed that it stores
+/// The pins of this home's copies that a backup without room can leave out, because a connected region has confirmed that it stores
 /// the version too. A copy for another home is never among them: that home may be relying on it. Blocking.
 pub fn pins_of_copied_versions(
     records: &Records,

@@ -81,6 +81,13 @@ impl Alerts {
         Ok(alerts)
     }
 
+    /// Reads the stored alerts again, after a restore has merged the escrow into them.
+    pub fn reload(&self) -> Result<(), StoreError> {
+        let mut table = self.table();
+        *table = Table::load(&self.0.records)?;
+        Ok(())
+    }
+
     /// Reports an event. It waits for neither the disk nor the webhook, and a repeat only updates memory.
     pub fn raise(&self, event: NewAlert) {
         let (kind, mut table) = (event.kind, self.table());

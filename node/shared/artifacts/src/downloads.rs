@@ -9,10 +9,15 @@ use cpi::ids::{ContentDigest, TaskId};
 use node_storage::{Table, tables};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
 /// By digest and user, in Unix milliseconds.
 const RECEIPTS: Table<(ContentDigest, String), u64> = Table::plain(tables::ARTIFACT_RECEIPTS).skipping_damaged();
+/// The newest of them, in their order. Only these are in escrow.
+const ESCROWED: Table<u64, (ContentDigest, String, u64)> =
+    Table::bincode::<1>(tables::ESCROWED_RECEIPTS).skipping_damaged();
+const ESCROWED_MAX: u64 = 20_000;
 /// The receipts of release 0.5.0, which name no user. None is added.
 const DOWNLOADS: Table<ContentDigest, u64> = Table::plain(tables::ARTIFACT_DOWNLOADS).skipping_damaged();
 
@@ -22,6 +27,8 @@ pub(crate) struct NewReceipts {
     digests: Mutex<BTreeSet<ContentDigest>>,
     ticket_tasks: Mutex<BTreeSet<TaskId>>,
     added: Notify,
+    /// The next key in [`ESCROWED`].
+    next_escrowed: AtomicU64,
 }
 
 /// Who has received something, and when.
@@ -51,10 +58,20 @@ impl ArtifactStore {
         let mut names = digests.to_vec();
         names.extend(digests.iter().flat_map(|digest| self.catalog().first_names(digest)));
 
+        let new = &self.inner.new_receipts;
+        let last = ESCROWED.rows(records).descending().keys().next().transpose()?;
+        new.next_escrowed.fetch_max(last.map_or(0, |last| last + 1), Ordering::Relaxed);
+
         let mut batch = RecordBatch::default();
         for name in &names {
             if last_ms(records, name, receipt.user)? < Some(receipt.at_ms) {
                 RECEIPTS.put(&mut batch, &(*name, receipt.user.to_owned()), &receipt.at_ms);
+
+                let number = new.next_escrowed.fetch_add(1, Ordering::Relaxed);
+                ESCROWED.put(&mut batch, &number, &(*name, receipt.user.to_owned(), receipt.at_ms));
+                if let Some(oldest) = number.checked_sub(ESCROWED_MAX) {
+                    ESCROWED.delete(&mut batch, &oldest);
+                }
             }
         }
         if batch.is_empty() {
@@ -62,15 +79,25 @@ impl ArtifactStore {
         }
         records.commit(batch).await?;
 
-        let new = &self.inner.new_receipts;
         lock(&new.digests).extend(names);
         lock(&new.ticket_tasks).extend(receipt.ticket_task);
         new.added.notify_one();
         Ok(())
     }
 
-    /// Treats all stored receipts as new. Call it once after a start. Blocking.
+    /// Adds the receipts that a restore has brought from the escrow, and treats all as new. Call it once after a start. Blocking.
     pub fn reload_receipts(&self, records: &Records) -> Result<(), StoreError> {
+        let mut batch = RecordBatch::default();
+        for row in ESCROWED.rows(records).values() {
+            let (digest, user, at_ms) = row?;
+            if last_ms(records, &digest, &user)? < Some(at_ms) {
+                RECEIPTS.put(&mut batch, &(digest, user), &at_ms);
+            }
+        }
+        if !batch.is_empty() {
+            records.commit_blocking(batch)?;
+        }
+
         let received = RECEIPTS.rows(records).keys().map(|key| key.map(|(digest, _)| digest));
         let digests: Vec<_> = received.chain(DOWNLOADS.rows(records).keys()).collect::<Result<_, _>>()?;
         lock(&self.inner.new_receipts.digests).extend(digests);
@@ -104,6 +131,13 @@ pub(crate) fn prune(records: &Records, store: &ArtifactStore) -> Result<(), Stor
         }
     }
 
+    for row in ESCROWED.rows(records) {
+        let (number, (digest, ..)) = row?;
+        if is_gone(&digest) {
+            drop(ESCROWED.remove(records, &number));
+        }
+    }
+
     for digest in DOWNLOADS.rows(records).keys() {
         let digest = digest?;
         if is_gone(&digest) {
@@ -113,4 +147,4 @@ pub(crate) fn prune(records: &Records, store: &ArtifactStore) -> Result<(), Stor
     Ok(())
 }
 
-node_storage::stored_tables!(binary: DOWNLOADS, RECEIPTS);
+node_storage::stored_tables!(binary: DOWNLOADS, RECEIPTS, ESCROWED);

@@ -40,6 +40,9 @@ pub(super) async fn members(app: &mut App) -> anyhow::Result<()> {
     app.provide(Governor::new(app.registry.clone(), app.signer.clone()));
     Arc::new(VoteRepair::new(proposals.clone())).serve_peers(&app.mesh);
     background::spawn("proposals", proposals.clone().run(app.stop.clone()));
+
+    let carried = app.stop.clone().run_until_cancelled_owned(proposals.clone().carry_votes_over());
+    background::spawn_finite("earlier_votes", async move { carried.await.unwrap_or(Ok(())) });
     if !app.registry.has_applied_admission() {
         app.mesh.set_roster(app.membership.roster.clone());
     }

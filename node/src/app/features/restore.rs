@@ -5,11 +5,14 @@ use anyhow::Context as _;
 use consensus_registry::Standing;
 use consensus_store::{Records, StoreError};
 use node_access::Access;
+use node_alerts::Alerts;
 use node_backup::{CatchUp, Depositor, HeldFeatures, Holder, Schedule};
 use node_billing::{Accounts, Bookings};
+use node_membership::join::Invitations;
 use node_membership::roster::Members;
 use node_registry::dictionary::DictionaryService;
 use node_storage::gate::{self, Action};
+use node_storage::restore;
 use node_tasks::records::TaskRecords;
 use node_telemetry::background;
 use std::error::Error;
@@ -73,6 +76,12 @@ pub(super) async fn tasks(app: &mut App) -> anyhow::Result<()> {
     let data_dir = app.config.data.dir.clone();
     let catch_up = CatchUp::start(data_dir, app.records.clone(), app.mesh.clone(), key, features).await;
     app.provide(catch_up.map_err(anyhow::Error::from_boxed).context("catching up after the restore")?);
+
+    // These have started before the escrow was merged.
+    if restore::is_catching_up(&app.records) {
+        app.get::<Alerts>()?.reload().context("reading alerts")?;
+        app.get::<Arc<Invitations>>()?.reload().context("reading this member's invitations")?;
+    }
     Ok(())
 }
 

@@ -2,7 +2,9 @@
 
 use super::report::Report;
 use crate::cli::registry::open_state;
+use node_api::members::MemberView;
 use node_api::system::Refusal;
+use node_cli::Context;
 use node_config::Config;
 use node_identity::Identity;
 use node_membership::join::{Membership, RosterSeed};
@@ -54,11 +56,25 @@ fn problem(refusal: Refusal) -> &'static str {
     }
 }
 
-/// Asks the members as the restored node would. `live` is the node on this machine, if there is one. Blocking, on a
-/// thread of the runtime.
-pub(super) fn check(config: &Config, live: Option<NodeIdentity>, report: &mut Report) -> anyhow::Result<()> {
+/// The member id of the command's node, if that runs and another member is connected to it.
+pub(super) async fn connected_member(context: &Context) -> Option<String> {
+    let members = context.client().ok()?.list_as::<MemberView>("/v1/members", Vec::new(), true).await.ok()?.items;
+    let is_connected = members.iter().any(|member| member.connection == "connected");
+    members.into_iter().find(|member| is_connected && member.connection == "self").map(|member| member.id)
+}
+
+/// Asks the members as the restored node would. `live` is the node on this machine, if there is one, and `connected` the
+/// result of [`connected_member`]. Blocking, on a thread of the runtime.
+pub(super) fn check(
+    config: &Config,
+    live: Option<NodeIdentity>,
+    connected: Option<&str>,
+    report: &mut Report,
+) -> anyhow::Result<()> {
     let backup = NodeIdentity::load(config)?;
     let live = live.filter(|live| live.is_same_member(&backup));
+    // A member that only dials out cannot be asked. Its connection to a node with the same keys shows that it accepts them.
+    let is_live_accepted = live.is_some() && connected == Some(report.manifest.member.as_str());
     if let Some(objection) = live.and_then(|live| live.objection(&backup)) {
         report.problems.push(objection.to_owned());
         return Ok(());
@@ -70,21 +86,21 @@ pub(super) fn check(config: &Config, live: Option<NodeIdentity>, report: &mut Re
 
     let client = StatusClient::new(config, &backup.membership, &backup.keys);
     let survey = tokio::runtime::Handle::current().block_on(client.survey(&backup.membership.roster, &signers));
-    add_to_report(&survey, report);
+    add_to_report(&survey, is_live_accepted, report);
     Ok(())
 }
 
-fn add_to_report(survey: &Survey, report: &mut Report) {
+fn add_to_report(survey: &Survey, is_live_accepted: bool, report: &mut Report) {
     match (survey.refusals.proven, survey.refusals.describe_claims()) {
         (Some(refusal), _) => report.problems.push(problem(refusal).to_owned()),
         (None, Some(claims)) if survey.accepting == 0 => {
             report.problems.push(format!("no member would accept the restored node: {claims}"));
         }
         (None, Some(claims)) => report.warnings.push(claims),
-        (None, None) if survey.accepting == 0 && !survey.silent.is_empty() => report.warnings.push(format!(
-            "no other member responded, so it is unknown whether they would accept the restored node ({})",
-            survey.silent.join("; ")
-        )),
+        (None, None) if survey.accepting == 0 && !survey.silent.is_empty() && !is_live_accepted => {
+            let silent = survey.silent.join("; ");
+            report.problems.push(format!("no other member responded, so a restored node would not serve ({silent})"));
+        }
         (None, None) => {}
     }
 }

@@ -82,6 +82,8 @@ pub(super) async fn run(arguments: RestoreArgs, context: &Context) -> Result<Exi
     let file = arguments.file.clone().ok_or_else(|| CliError::usage("name the backup to test"))?;
     let identities = backup_key::identities(&arguments, &file, context)?;
 
+    let connected = members::connected_member(context).await;
+
     // The handlers come first, so that no signal can leave the folder behind.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -99,7 +101,7 @@ pub(super) async fn run(arguments: RestoreArgs, context: &Context) -> Result<Exi
     let mut work = tokio::task::spawn_blocking({
         let folder = folder.clone();
         let progress = Arc::clone(&progress);
-        move || drill(&file, &identities, &arguments, &folder, &progress)
+        move || drill(&file, &identities, &arguments, connected.as_deref(), &folder, &progress)
     });
 
     let draws = context.output.draws();
@@ -138,6 +140,7 @@ fn drill(
     file: &Path,
     identities: &Identities,
     arguments: &RestoreArgs,
+    connected: Option<&str>,
     scratch: &Path,
     progress: &Progress,
 ) -> Result<Report, CliError> {
@@ -167,7 +170,7 @@ fn drill(
 
     progress.proceed()?;
     let copy = state::load(&config, &mut report).context("a node would not start from this backup")?;
-    members::check(&config, live, &mut report)?;
+    members::check(&config, live, connected, &mut report)?;
     files::check(&config, &copy, &contents.copied_datasets, progress, &mut report)?;
 
     report.problems.extend(copy.records.damaged_rows().into_iter().map(|row| row.cause));

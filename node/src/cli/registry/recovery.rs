@@ -113,6 +113,9 @@ pub async fn recover(arguments: &RecoverArgs, context: &Context) -> Result<(), C
         "members": found.roster.len(), "replaced": found.before,
     });
     context.output.one(&answer, REGISTRY, "epoch")?;
+    for failure in &found.unfetched {
+        context.output.say(format!("warning: the registry may lack newer changes of {}", failure.escape_debug()));
+    }
     context.output.next("causeway node --config FILE, then causeway member expel REGION for each lost region");
     Ok(())
 }

@@ -6,7 +6,7 @@
 //! | of a project | the escrow is missing or withdrawn | Nothing new of it goes to another region, and its services start no replica. |
 //!
 //! Runs in progress go on. `node-backup` places the holds before any feature starts, and an administrator releases those
-//! of a project together.
+//! of a project together. Any other user can release their own tasks.
 //!
 //! The providers return their receipts, which show what has run since the backup. Such a task is cancelled at the release,
 //! and such an element fails, because it would otherwise be charged twice. Its user can retry it.
@@ -18,7 +18,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::Owner;
-use node_api::backups::ProjectHoldView;
+use node_api::backups::{ProjectHoldView, ReleasedHolds};
 use node_api::problem::ApiError;
 use node_api::tasks::ReasonView;
 use node_storage::{Table, restore, tables};
@@ -40,6 +40,9 @@ pub struct ProjectHold {
 #[derive(Serialize, Deserialize)]
 struct TaskHold {
     project: String,
+    /// Who has submitted the task.
+    #[serde(default)]
+    user: String,
     since_ms: u64,
 }
 
@@ -115,8 +118,8 @@ pub fn hold_tasks(
     for (task, principal, submitted) in ordinary.chain(deferred) {
         let (Unreplicated::Task(id) | Unreplicated::Deferred(id)) = task;
         if submitted.0 <= since_ms && !is_current(task) && !TASK_HOLDS.contains(records, &id)? {
-            let project = Owner::parse(&principal).project.to_owned();
-            TASK_HOLDS.put(&mut batch, &id, &TaskHold { project, since_ms });
+            let Owner { user, project } = Owner::parse(&principal);
+            TASK_HOLDS.put(&mut batch, &id, &TaskHold { project: project.to_owned(), user: user.to_owned(), since_ms });
         }
     }
     Ok(records.commit_blocking(batch)?)
@@ -163,7 +166,7 @@ impl TaskService {
         {
             reason.sentence = "The task is held since its region was restored from a backup.".to_owned();
             reason.next_step =
-                format!("Ask an administrator to run `{}`, or cancel it.", release_command(&hold.project));
+                format!("If it is still wanted, run `{}`. Otherwise cancel it.", release_command(&hold.project));
         }
         reason
     }
@@ -205,29 +208,44 @@ impl TaskService {
         Ok(views.into_iter().map(named).collect())
     }
 
-    /// Ends the holds of `project` and of its tasks, at the request of `principal`. Returns whether there were any.
-    /// Durable on return.
-    pub(crate) async fn release_project(&self, project: &str, principal: &str) -> Result<bool, ApiError> {
+    /// Ends the holds of `project` and of its tasks, at the request of `principal`. Unless that `is_administrator`, it ends
+    /// only those of their own tasks. Returns `None` if there were none. Durable on return.
+    pub(crate) async fn release_project(
+        &self,
+        project: &str,
+        principal: &str,
+        is_administrator: bool,
+    ) -> Result<Option<ReleasedHolds>, ApiError> {
         let records = self.store_of_records();
         let was_confined = PROJECT_HOLDS.contains(records, project).map_err(unreadable)?;
 
         let mut batch = RecordBatch::default();
         let mut tasks = Vec::new();
-        PROJECT_HOLDS.delete(&mut batch, project);
+        let mut released = ReleasedHolds { is_partial: was_confined && !is_administrator, cancelled: Vec::new() };
+        if is_administrator {
+            PROJECT_HOLDS.delete(&mut batch, project);
+        }
         for row in TASK_HOLDS.rows(records) {
             let (id, hold) = row.map_err(unreadable)?;
-            if hold.project == project {
+            if hold.project != project {
+                continue;
+            }
+
+            if is_administrator || hold.user == principal {
                 TASK_HOLDS.delete(&mut batch, &id);
                 tasks.push(id);
+            } else {
+                released.is_partial = true;
             }
         }
-        if !was_confined && tasks.is_empty() {
-            return Ok(false);
+        if tasks.is_empty() && !(was_confined && is_administrator) {
+            return Ok(None);
         }
 
         for id in &tasks {
             if self.would_run_again(*id)? {
                 self.parts.negotiation.cancel(*id, principal.to_owned()).await.map_err(TaskError::from)?;
+                released.cancelled.push(id.to_string());
             }
         }
 
@@ -238,7 +256,7 @@ impl TaskService {
         records.commit(batch).await.map_err(unreadable)?;
 
         self.read_model().repairs().request_all();
-        Ok(true)
+        Ok(Some(released))
     }
 }
 

@@ -4,6 +4,7 @@ use super::{Due, Provider};
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::message::Attempt;
+use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::record::{LeasePhase, LeaseRecord};
@@ -59,5 +60,22 @@ impl Provider {
     pub(super) fn bar(&mut self, now: Now, task: TaskId, reason: Reason) {
         self.evicted.insert(task, reason);
         self.timers.arm(Due::Readmit(task), now.mono.plus_ms(BARRED_MS));
+    }
+}
+
+impl Negotiator {
+    /// Continues an eviction from `age_ms` ago, after a restart or a restore: stops the task's runs, and declines it for the
+    /// rest of the time. Returns `false`, and does nothing, if that time is over.
+    pub fn resume_eviction(&mut self, now: Now, task: TaskId, why: &str, age_ms: u64) -> bool {
+        if age_ms >= BARRED_MS {
+            return false;
+        }
+
+        let provider = &mut self.provider;
+        provider.evict(now, task, why, &mut self.out);
+        provider.evicted.insert(task, provider.eviction_reason(why));
+        provider.timers.arm(Due::Readmit(task), now.mono.plus_ms(BARRED_MS - age_ms));
+        self.settle(now);
+        true
     }
 }

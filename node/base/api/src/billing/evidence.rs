@@ -8,7 +8,7 @@ use consensus_billing::allocation::Subject;
 use consensus_billing::money::MICRO_MAX;
 use consensus_billing::proof::Hash;
 use consensus_billing::rating::{FreeReason, Terms, Usage};
-use consensus_billing::receipt::{Kind, Objection, Receipt, SignedReceipt, VerifyError};
+use consensus_billing::receipt::{Objection, Receipt, SignedReceipt, VerifyError};
 use consensus_billing::rental::{MACHINE_COUNTER, RENTAL, VOLUME, VOLUME_COUNTER, is_rented_machine, kind_of};
 use consensus_billing::run::Receipts;
 use cpi::ids::{Epoch, Fence, MemberId};
@@ -135,7 +135,7 @@ impl ReceiptView {
             currency: receipt.amount.currency().to_string(),
             metered: Some(metered(receipt)),
             measure: MeasureView::of(receipt),
-            correction: if let Kind::Correction(note) = &receipt.kind { Some(note.clone()) } else { None },
+            correction: receipt.kind.note().map(str::to_owned),
             dispute: receipts.is_disputed().then(|| dispute(latest.objection.as_deref())),
             ..Self::of_record(receipt.run, parties, [receipt.buyer, receipt.provider], &receipt.terms, &receipt.usage)
         })

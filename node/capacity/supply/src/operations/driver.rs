@@ -191,7 +191,7 @@ pub fn start(parts: OperationParts) -> Result<(OperationHandle, tokio::task::Joi
     rows.each(|record| {
         index.insert((record.begun, record.id));
         if let Some(at) = record.ended {
-            ended.insert(at, record.id);
+            ended.insert(at, record.id, record.request.len());
         }
         all.push(record);
     })?;
@@ -362,7 +362,7 @@ impl Driver {
         lock(&self.index).insert((record.begun, record.id));
         if let Some(at) = record.ended {
             lock(&self.refusals).remove(&record.id);
-            self.ended.insert(at, record.id);
+            self.ended.insert(at, record.id, record.request.len());
             self.forget_oldest();
         }
         tracing::info!(operation = %record.id, machine = %record.resource, adapter = record.adapter, verb = ?record.verb,

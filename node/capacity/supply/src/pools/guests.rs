@@ -43,6 +43,9 @@ impl PoolService {
                 "`causeway pool guests` lists the guests. Stop this region's own tasks with `causeway task cancel`.";
             return Err(ApiError::new(Code::NotFound, format!("task {id} is not a guest in this region")).hint(hint));
         };
+
+        let stored = self.negotiation.read_model().records().store_eviction(task, &why).await;
+        stored.map_err(|error| ApiError::new(Code::DiskFull, format!("failed to store the eviction: {error}")))?;
         self.negotiation.feed(Input::Evict { task, why }).await?;
         Ok(guest)
     }

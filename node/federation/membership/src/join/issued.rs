@@ -81,6 +81,12 @@ impl Invitations {
         Ok(Self { me, records, signer, registry, now, rows: Mutex::new(rows) })
     }
 
+    /// Reads the invitations again, after a restore has merged the escrow into them.
+    pub fn reload(&self) -> Result<(), StoreError> {
+        *self.rows() = INVITATIONS.rows(&self.records).collect::<Result<_, _>>()?;
+        Ok(())
+    }
+
     fn rows(&self) -> MutexGuard<'_, BTreeMap<Nonce, Row>> {
         self.rows.lock().unwrap_or_else(PoisonError::into_inner)
     }

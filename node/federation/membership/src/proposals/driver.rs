@@ -117,8 +117,9 @@ impl ProposalDriver {
         let (registry, now, federation) = (driver.registry().reader(), driver.now(), driver.registry().federation());
         let mut invalid = RecordBatch::default();
         for (key, (since, envelope)) in rows {
-            match SignedVote::open(envelope, &federation) {
+            match SignedVote::open(envelope.clone(), &federation) {
                 Ok(vote) => driver.table().restore(now, vote, since, &registry),
+                Err(_) if driver.own_earlier_vote(envelope).is_some() => {}
                 Err(_) => VOTES.delete(&mut invalid, &key),
             }
         }
@@ -128,6 +129,36 @@ impl ProposalDriver {
         }
         driver.publish_statuses();
         Ok(driver)
+    }
+
+    /// The vote in `envelope`, if this member has cast it in the previous epoch, and it has not expired.
+    fn own_earlier_vote(&self, envelope: Vec<u8>) -> Option<Vote> {
+        let current = self.registry().federation();
+        let previous = Federation { epoch: current.epoch.checked_sub(1)?, ..current };
+        let SignedVote { key, vote, .. } = SignedVote::open(envelope, &previous).ok()?;
+
+        let is_open = vote.until > self.now().wall && !matches!(vote.motion, Proposal::Recover { .. });
+        (key == self.0.parts.signer.public_key() && is_open).then_some(vote)
+    }
+
+    /// Casts this member's open votes again, if a recovery of the registry has made their signatures invalid.
+    pub async fn carry_votes_over(self) -> Result<(), StoreError> {
+        let records = &self.0.parts.records;
+        let rows = VOTES.rows(records).page(ROWS_MAX)?;
+
+        for (key, (_, envelope)) in rows {
+            let Some(vote) = self.own_earlier_vote(envelope) else { continue };
+
+            // A node follows a recovery with an empty replica.
+            while !self.registry().has_applied_admission() {
+                tokio::time::sleep(TICK_INTERVAL).await;
+            }
+            if let Err(error) = self.cast(vote).await {
+                tracing::debug!(%error, "a vote of the previous epoch no longer counts");
+            }
+            VOTES.remove(records, &key).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn table(&self) -> MutexGuard<'_, VoteTable> {
@@ -143,7 +174,7 @@ impl ProposalDriver {
         &self.0.parts.registry
     }
 
-    pub(super) fn mesh(&self) -> &MeshHandle {
+    pub(crate) fn mesh(&self) -> &MeshHandle {
         &self.0.parts.mesh
     }
 
@@ -231,14 +262,18 @@ impl ProposalDriver {
         {
             return Err(ProposalError::Needed);
         }
-        let id = proposal.digest();
         let from = match proposal {
             // A recovery vote's expiry is checked against the recovering node's wall clock.
             Proposal::Recover { .. } => self.now().wall,
             _ => now_for_votes(self.now().wall, &self.registry().reader()),
         };
         let until = Timestamp(from.0.saturating_add(VOTE_LIFETIME_MS));
-        let vote = Vote { motion: proposal.clone(), reason: reason.to_owned(), until };
+        self.cast(Vote { motion: proposal, reason: reason.to_owned(), until }).await
+    }
+
+    async fn cast(&self, vote: Vote) -> Result<ProposalOutcome, ProposalError> {
+        let proposal = vote.motion.clone();
+        let id = proposal.digest();
         let envelope = self.0.parts.signer.seal(StatementKind::Vote, vote.to_bytes()).to_bytes();
         let digest = ContentDigest::of(&envelope).0;
         let key = self.0.parts.signer.public_key();
@@ -458,6 +493,15 @@ pub(super) fn is_needed(member: MemberId, voters: &[(u64, MemberId)]) -> bool {
 pub fn kept_votes(records: &Records, federation: &Federation) -> Result<Vec<SignedVote>, StoreError> {
     let rows = VOTES.rows(records).page(ROWS_MAX)?;
     Ok(rows.into_iter().filter_map(|(_, (_, envelope))| SignedVote::open(envelope, federation).ok()).collect())
+}
+
+/// Adds `votes` to those of a stopped node.
+pub(crate) async fn keep_votes(records: &Records, now: Timestamp, votes: Vec<SignedVote>) -> Result<(), StoreError> {
+    let mut batch = RecordBatch::default();
+    for vote in votes {
+        VOTES.put(&mut batch, &VoteId::of(&vote.digest).0, &(now, vote.envelope));
+    }
+    records.commit(batch).await
 }
 
 node_storage::stored_tables!(binary: VOTES);

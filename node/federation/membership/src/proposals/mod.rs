@@ -8,6 +8,7 @@ mod repair;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use driver::keep_votes;
 pub use driver::{MemberStatuses, ProposalDriver, ProposalError, ProposalOutcome, ProposalParts, kept_votes};
 pub use repair::VoteRepair;
 pub(crate) use repair::votes_at;

@@ -1,11 +1,13 @@
 //! Asks the other members before a recovery: whether their registry still works, which epoch they are in, and for votes.
 
-use super::consent::{LEADER_CONTACT_MAX, Opinion, request};
+use super::consent::{LEADER_CONTACT_MAX, Opinion, entries_request, request};
 use super::draft::finish;
 use super::error::RecoveryError;
 use super::found::{RecoveredRegistry, found_new_epoch, replay};
+use super::later::{Collected, page_at};
 use crate::join::{Membership, RosterSeed};
 use crate::proposals::votes_at;
+use bytes::Bytes;
 use consensus_raft::{RecoverError, RegistryHandle};
 use consensus_registry::Refusal;
 use ed25519_dalek::SigningKey;
@@ -14,6 +16,7 @@ use node_api::time::now;
 use node_config::Config;
 use node_identity::Identity;
 use node_mesh::{AskError, Handlers, Mesh, MeshConfig, MeshSettings};
+use serde::de::DeserializeOwned;
 use std::time::{Duration, Instant};
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(4);
@@ -77,13 +80,21 @@ pub async fn recover_with_members(config: &Config) -> Result<RecoveredRegistry, 
         votes.extend(opinion.votes);
     }
 
-    let mut founded = found_new_epoch(config, now(), votes.clone()).await;
-    if missing_votes(&founded).is_some() && was_sole_voter && !silent.is_empty() {
-        votes.extend(canvass.listen_for_votes(&silent).await.unwrap_or_default());
-        founded = found_new_epoch(config, now(), votes).await;
+    // A sole voter's log has no branches, so whatever a learner has applied continues the copy.
+    let mut later = Collected::new(RegistryHandle::next_index(&config.registry_dir()).map_err(RecoveryError::from)?);
+    if was_sole_voter {
+        canvass.fetch_entries(&silent, &mut later).await;
     }
 
-    let Some((have, need)) = missing_votes(&founded) else { return Ok(founded?) };
+    let mut founded = found_new_epoch(config, now(), votes.clone(), &later.entries).await;
+    if missing_votes(&founded).is_some() && was_sole_voter && !silent.is_empty() {
+        votes.extend(canvass.listen_for_votes(&silent, &mut later).await.unwrap_or_default());
+        founded = found_new_epoch(config, now(), votes, &later.entries).await;
+    }
+
+    let Some((have, need)) = missing_votes(&founded) else {
+        return Ok(RecoveredRegistry { unfetched: later.failures, ..founded? });
+    };
     let silent: Vec<_> =
         silent.iter().map(|(seed, error)| format!("; {}: {:.200}", seed.region, error.to_string())).collect();
     Err(CanvassError::NeedsVotes { have, need, silent: silent.concat(), region: config.region.name.to_string() })
@@ -161,11 +172,34 @@ impl<'a> Canvass<'a> {
         Ok(responses)
     }
 
-    /// Uses a throwaway transport key, so that it cannot displace a node of this region that is still running.
+    /// Asks the members that are not `silent` for the entries that the copy lacks.
+    async fn fetch_entries(&self, silent: &[(RosterSeed, AskError)], later: &mut Collected) {
+        let has_responded = |seed: &&RosterSeed| {
+            seed.member != self.membership.member && silent.iter().all(|(other, _)| other.member != seed.member)
+        };
+        let responding: Vec<&RosterSeed> = self.membership.roster.iter().filter(has_responded).collect();
+
+        for seed in responding {
+            let fetch = move |first: u64| async move {
+                self.call(seed, move |signed| entries_request(first, &signed)).await.map_err(|error| error.to_string())
+            };
+            later.extend(seed.region.as_str(), fetch).await;
+        }
+    }
+
     async fn ask(&self, member: &RosterSeed) -> Result<Opinion, AskError> {
+        self.call(member, |signed| signed).await
+    }
+
+    /// Uses a throwaway transport key, so that it cannot displace a node of this region that is still running.
+    async fn call<T: DeserializeOwned>(
+        &self,
+        member: &RosterSeed,
+        wrap: impl FnOnce(Bytes) -> Bytes,
+    ) -> Result<T, AskError> {
         let seed: [u8; 32] = rand::random();
         let transport_key = SigningKey::from_bytes(&seed).verifying_key().to_bytes();
-        let frame = request(self.identity.signing_key(), &self.membership.federation.id, &transport_key);
+        let frame = wrap(request(self.identity.signing_key(), &self.membership.federation.id, &transport_key));
 
         let mapped = self.config.mesh.dial_map.get(member.region.as_str());
         let addresses = mapped.map_or_else(|| member.addresses.clone(), |address| vec![address.clone()]);
@@ -175,8 +209,8 @@ impl<'a> Canvass<'a> {
         serde_json::from_slice(&response).map_err(|error| AskError::Answered(error.to_string()))
     }
 
-    /// Joins the mesh to collect operators' votes from members that only dial out, or whose release gives no opinion.
-    async fn listen_for_votes(&self, silent: &[(RosterSeed, AskError)]) -> Option<Vec<Vec<u8>>> {
+    /// Joins the mesh to collect operators' votes and later entries from members that only dial out, or whose release gives no opinion.
+    async fn listen_for_votes(&self, silent: &[(RosterSeed, AskError)], later: &mut Collected) -> Option<Vec<Vec<u8>>> {
         let settings = MeshSettings::try_from(&self.config.mesh).ok()?;
         let config = MeshConfig { me: self.membership.member, federation: self.membership.federation, settings };
         let mesh = Mesh::start(&self.identity.transport_seed(), config, Handlers::default()).await;
@@ -184,14 +218,17 @@ impl<'a> Canvass<'a> {
         mesh.set_roster(self.membership.roster.clone());
 
         let began = Instant::now();
-        let mut awaited: Vec<_> = silent.iter().map(|(seed, _)| seed.member).collect();
+        let mut awaited: Vec<_> = silent.iter().map(|(seed, _)| (seed.member, seed.region.to_string())).collect();
         let mut votes = Vec::new();
         while !awaited.is_empty() && began.elapsed() < LISTEN_TIME {
             tokio::time::sleep(POLL_INTERVAL).await;
-            for member in std::mem::take(&mut awaited) {
+            for (member, region) in std::mem::take(&mut awaited) {
                 match votes_at(&mesh, member).await {
-                    Some(found) => votes.extend(found),
-                    None => awaited.push(member),
+                    Some(found) => {
+                        votes.extend(found);
+                        later.extend(&region, |first| page_at(&mesh, member, first)).await;
+                    }
+                    None => awaited.push((member, region)),
                 }
             }
         }

@@ -4,11 +4,12 @@
 //! If that member was the only voter and has fallen silent, this node votes for it unasked: no other region can have
 //! committed anything, and only that region can know that its former node is gone. All other votes are an operator's.
 
+use super::later;
 use crate::proposals::{ProposalDriver, ProposalError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_raft::RegistryHandle;
-use consensus_registry::{Proposal, Recovery, Standing};
+use consensus_registry::{Proposal, Recovery, SignedVote, Standing};
 use consensus_store::StoreError;
 use cpi::ids::MemberId;
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
@@ -19,6 +20,8 @@ use std::time::{Duration, Instant};
 
 /// The first byte of a request, which no other request of the join protocol has. A key and its signature follow.
 const VERSION: u8 = 0x81;
+/// The first byte of a request for later entries of the log. The index of the first follows, and then a [`request`].
+const ENTRIES: u8 = 0x83;
 /// The registry counts as working if a leader was in contact within this time.
 pub(super) const LEADER_CONTACT_MAX: Duration = Duration::from_secs(10);
 
@@ -29,7 +32,7 @@ pub(super) struct Opinion {
     pub working_voters: Option<Vec<MemberId>>,
     /// The recoveries that led to its epoch.
     pub recoveries: Vec<Recovery>,
-    /// The votes for the caller's recovery into the next epoch.
+    /// The votes for the caller's recovery into the next epoch, and the caller's own on other proposals.
     pub votes: Vec<Vec<u8>>,
 }
 
@@ -51,6 +54,10 @@ fn signed_text(federation: &[u8; 32], transport_key: &[u8; 32]) -> Vec<u8> {
 pub(super) fn request(key: &SigningKey, federation: &[u8; 32], transport_key: &[u8; 32]) -> Bytes {
     let signature = key.sign(&signed_text(federation, transport_key));
     [[VERSION].as_slice(), key.verifying_key().as_bytes(), &signature.to_bytes()].concat().into()
+}
+
+pub(super) fn entries_request(first: u64, request: &[u8]) -> Bytes {
+    [[ENTRIES].as_slice(), &first.to_be_bytes(), request].concat().into()
 }
 
 fn signer_of(request: &[u8], federation: &[u8; 32], transport_key: &[u8; 32]) -> Option<[u8; 32]> {
@@ -77,14 +84,21 @@ impl ConsentHandler {
         proposals: ProposalDriver,
         others: Arc<dyn JoinHandler>,
     ) -> Self {
+        later::serve(proposals.mesh(), registry.clone());
         Self { me, registry, proposals, others, started: Instant::now() }
+    }
+
+    /// The member that has signed `request`, and its key.
+    fn caller(&self, peer: &JoinPeer, request: &[u8]) -> Result<(MemberId, [u8; 32]), ConsentError> {
+        let federation = self.registry.federation();
+        let key = signer_of(request, &federation.id, &peer.transport_key).ok_or(ConsentError::NotAMember)?;
+        let caller = self.registry.reader().member_of_key(&key).filter(|record| record.standing == Standing::Active);
+        Ok((caller.ok_or(ConsentError::NotAMember)?.member, key))
     }
 
     async fn respond(&self, peer: JoinPeer, request: &[u8]) -> Result<Opinion, ConsentError> {
         let federation = self.registry.federation();
-        let key = signer_of(request, &federation.id, &peer.transport_key).ok_or(ConsentError::NotAMember)?;
-        let caller = self.registry.reader().member_of_key(&key).filter(|record| record.standing == Standing::Active);
-        let caller = caller.ok_or(ConsentError::NotAMember)?.member;
+        let (caller, key) = self.caller(&peer, request)?;
 
         let status = self.registry.status();
         let voters: Vec<MemberId> = status.voters.iter().map(|(_, member)| *member).collect();
@@ -101,7 +115,8 @@ impl ConsentHandler {
             tracing::info!(member = %caller, "voted for the recovery of the registry's only voter");
         }
 
-        let votes = self.proposals.kept_votes()?.into_iter().filter(|kept| kept.vote.motion == proposal);
+        let is_wanted = |kept: &SignedVote| kept.vote.motion == proposal || kept.key == key;
+        let votes = self.proposals.kept_votes()?.into_iter().filter(is_wanted);
         Ok(Opinion { working_voters: None, recoveries, votes: votes.map(|kept| kept.envelope).collect() })
     }
 
@@ -116,6 +131,12 @@ impl ConsentHandler {
 #[async_trait]
 impl JoinHandler for ConsentHandler {
     async fn on_join(&self, peer: JoinPeer, frame: Bytes) -> Result<Bytes, String> {
+        if let Some((first, request)) = frame.strip_prefix(&[ENTRIES]).and_then(|rest| rest.split_first_chunk::<8>()) {
+            self.caller(&peer, request).map_err(|error| error.to_string())?;
+            let page = later::page(self.registry.clone(), u64::from_be_bytes(*first)).await?;
+            return serde_json::to_vec(&page).map(Bytes::from).map_err(|error| error.to_string());
+        }
+
         if frame.first() != Some(&VERSION) {
             return self.others.on_join(peer, frame).await;
         }

@@ -3,9 +3,10 @@
 use super::draft::{Draft, finish};
 use super::error::{RecoveryError, io};
 use crate::join::{Membership, RosterSeed};
-use crate::proposals::kept_votes;
+use crate::proposals::{keep_votes, kept_votes};
 use consensus_base::envelope::{Envelope, Federation, StatementKind};
 use consensus_base::time::Timestamp;
+use consensus_raft::LaterEntries;
 use consensus_registry::motion::VOTE_LIFETIME_MS;
 use consensus_registry::{MemberRecord, Proposal, Recovery, SignedVote, Vote};
 use consensus_store::Records;
@@ -25,10 +26,13 @@ pub struct RecoveredRegistry {
     pub roster: Vec<MemberRecord>,
     /// The folder to which the previous registry was moved.
     pub before: Option<PathBuf>,
+    /// The regions whose newer entries could not be fetched, each with the cause.
+    pub unfetched: Vec<String>,
 }
 
 /// Starts a new epoch with this node as the only Raft voter. The recovery is authorized by the node's own vote, the
-/// votes it stored while running, and those in `collected`. It ignores votes that are invalid or on other proposals.
+/// votes it stored while running, and those in `collected`. It ignores votes that are invalid or on other proposals,
+/// but stores its own, which the node casts again in the new epoch.
 ///
 /// # Errors
 /// [`RecoveryError`], usually because too few members voted. Nothing is changed in that case.
@@ -36,6 +40,7 @@ pub(super) async fn found_new_epoch(
     config: &Config,
     now: Timestamp,
     collected: Vec<Vec<u8>>,
+    later: &LaterEntries,
 ) -> Result<RecoveredRegistry, RecoveryError> {
     let data_dir = &config.data.dir;
     finish(data_dir)?;
@@ -43,8 +48,11 @@ pub(super) async fn found_new_epoch(
     let identity = Identity::load(&config.keys_dir())?;
     let proposal = Proposal::Recover { epoch: membership.federation.epoch + 1, founder: membership.member };
 
-    let mut known = kept_votes(&Records::open(&config.records_dir())?, &membership.federation)?;
+    let records = Records::open(&config.records_dir())?;
+    let mut known = kept_votes(&records, &membership.federation)?;
     known.extend(collected.into_iter().filter_map(|vote| SignedVote::open(vote, &membership.federation).ok()));
+    let own: Vec<SignedVote> = known.iter().filter(|signed| signed.key == identity.signing_public()).cloned().collect();
+
     let mut signers = BTreeSet::from([identity.signing_public()]);
     known.retain(|signed| signed.vote.motion == proposal && signed.vote.until > now && signers.insert(signed.key));
 
@@ -56,7 +64,8 @@ pub(super) async fn found_new_epoch(
 
     let recovery = Recovery { epoch: membership.federation.epoch + 1, founder: membership.member, at: now, votes };
     let draft = Draft::begin(data_dir)?;
-    let recovered = consensus_raft::recover(&config.registry_dir(), draft.dir(), &recovery).await?;
+    let recovered = consensus_raft::recover(&config.registry_dir(), draft.dir(), &recovery, later).await?;
+    keep_votes(&records, now, own).await?;
     install(config, membership, draft, recovered)
 }
 
@@ -68,7 +77,8 @@ pub(super) async fn replay(config: &Config, recovery: &Recovery) -> Result<(), R
     }
 
     let draft = Draft::begin(&config.data.dir)?;
-    let mut recovered = consensus_raft::recover(&config.registry_dir(), draft.dir(), recovery).await?;
+    let none = LaterEntries::default();
+    let mut recovered = consensus_raft::recover(&config.registry_dir(), draft.dir(), recovery, &none).await?;
 
     // Another node has led that epoch. Without a log, this one cannot start as its voter.
     recovered.raft_id = membership.raft_id;
@@ -88,5 +98,7 @@ fn install(
     membership.roster = recovered.roster.iter().filter_map(RosterSeed::of).collect();
     draft.ready(&membership, recovered.raft_id)?;
     let before = finish(&config.data.dir)?;
-    Ok(RecoveredRegistry { federation: recovered.federation, index: recovered.index, roster: recovered.roster, before })
+
+    let consensus_raft::Recovered { federation, index, roster, .. } = recovered;
+    Ok(RecoveredRegistry { federation, index, roster, before, unfetched: Vec::new() })
 }

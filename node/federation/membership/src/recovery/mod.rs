@@ -15,6 +15,7 @@ pub(crate) mod consent;
 mod draft;
 mod error;
 mod found;
+mod later;
 pub mod restore;
 #[cfg(test)]
 mod tests;

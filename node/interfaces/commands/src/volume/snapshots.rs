@@ -143,10 +143,11 @@ fn schedule(text: &str) -> Result<Schedule, String> {
     }
 }
 
-pub(super) fn copies_text(copies: VolumeCopies) -> &'static str {
-    match copies {
+pub(super) fn copies_text(protection: &VolumeProtection) -> &'static str {
+    match protection.copies {
         VolumeCopies::Empty => "empty",
         VolumeCopies::OneCopy => "one copy",
+        _ if !protection.current => "older snapshot",
         VolumeCopies::OtherMachine => "two machines",
         VolumeCopies::OtherRegion => "two regions",
     }
@@ -154,7 +155,7 @@ pub(super) fn copies_text(copies: VolumeCopies) -> &'static str {
 
 /// When a volume's automatic snapshots are taken, and what they cost.
 pub(crate) fn automatic_text(protection: &VolumeProtection) -> String {
-    let when = "snapshots: automatic, daily while it changes and when its workspace stops";
+    let when = "snapshots: automatic, when a task or its workspace has ended, and daily while one runs";
     match &protection.costs[..] {
         _ if !protection.quoted => {
             format!("{when}; only where that is free, until you confirm a price with `--every auto`")

@@ -97,6 +97,7 @@ impl CreditNotes {
     async fn round(&self) -> Result<(), ApiError> {
         let open = self.accounts.clone().query(|accounts| note::open(&accounts.store.records)).await?;
         let (provided, bought): (Vec<_>, Vec<_>) = open.into_iter().partition(|note| note.provider == self.accounts.me);
+        let provided = self.follow_receipts(provided).await?;
         let requests = provided.iter().filter(|note| note.state == Requested).take(ALERTS_MAX);
         let faults = requests.map(|note| {
             let (buyer, receipt) = (self.accounts.members.region(note.buyer), receipt_id(note.run));

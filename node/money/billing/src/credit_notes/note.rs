@@ -37,6 +37,9 @@ pub(super) struct Note {
     pub created_at: Timestamp,
     /// At the buyer: why the provider does not know the current state.
     pub undelivered: Option<String>,
+    /// At the provider: it is issued, but the buyer has not countersigned its correction, which a restore could lose.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfirmed: bool,
 }
 
 impl Note {
@@ -65,6 +68,7 @@ impl Note {
             decided_by: None,
             created_at: node_api::time::now(),
             undelivered: None,
+            is_unconfirmed: false,
         }
     }
 
@@ -77,7 +81,8 @@ impl Note {
     }
 
     pub fn is_open(&self) -> bool {
-        matches!(self.state, CreditNoteState::Requested | CreditNoteState::Approved) || self.undelivered.is_some()
+        let is_pending = matches!(self.state, CreditNoteState::Requested | CreditNoteState::Approved);
+        is_pending || self.is_unconfirmed || self.undelivered.is_some()
     }
 
     pub fn put(&self, batch: &mut RecordBatch) {

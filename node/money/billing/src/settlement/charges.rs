@@ -8,7 +8,7 @@ use crate::service::{SCAN_ROWS, bad_token, internal};
 use consensus_billing::money::Currency;
 use consensus_billing::month::{Month, MonthKey};
 use consensus_billing::period::{Charge, Period};
-use consensus_billing::receipt::{Kind, Receipt};
+use consensus_billing::receipt::Receipt;
 use consensus_billing::rounding::divide;
 use consensus_billing::run::{Run, Side};
 use consensus_billing::statement::Item;
@@ -204,10 +204,7 @@ impl Settlements {
             cpu_milli: receipt.quantity.cpu_milli,
             memory_bytes: receipt.quantity.memory_bytes,
             chip_milli: receipt.quantity.chip_milli,
-            note: match &receipt.kind {
-                Kind::Correction(note) if receipt.period == key.period => Some(note.clone()),
-                _ => None,
-            },
+            note: receipt.kind.note().filter(|_| receipt.period == key.period).map(str::to_owned),
         };
 
         // Thousandths times milliseconds are 3600 times the millionths of an hour.

@@ -61,6 +61,22 @@ fn already_appealed(view: &AppealView) -> ApiError {
         .hint(format!("See `causeway credit appeal show {}`.", view.id))
 }
 
+/// Brings the history into line with the appeals, which a restore may have taken from the escrow. An entry that it has lost
+/// keeps its number, and one whose appeal was upheld is voided.
+pub(crate) fn apply_restored(draft: &mut crate::store::Draft<'_>) -> Result<(), ApiError> {
+    let own: Vec<_> = draft.state.appeals.values().filter(|appeal| appeal.sent_to.is_none()).cloned().collect();
+    for appeal in own {
+        let number = appeal.view.entry;
+        draft.reserve(number);
+
+        let is_upheld = appeal.view.state == AppealState::Upheld;
+        if is_upheld && draft.entry(&appeal.subject, number)?.is_some_and(|entry| !entry.is_void) {
+            draft.void(&appeal.subject, number)?;
+        }
+    }
+    Ok(())
+}
+
 impl Appeal {
     pub fn is_at_holder_and_open(&self) -> bool {
         self.sent_to.is_none() && self.view.state == AppealState::Open

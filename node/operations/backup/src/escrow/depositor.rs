@@ -2,7 +2,7 @@
 
 use super::pieces::{Index, Piece};
 use super::rows::{self, FILES, Rows, Section};
-use super::{BYTES_MAX, DEPOSIT, Deposit, EscrowError, OWN, PAGE_BYTES, PIECES_MAX};
+use super::{BYTES_MAX, DEPOSIT, Deposit, EscrowError, HOLDERS, OWN, PAGE_BYTES, PIECES_MAX};
 use crate::report::{ObjectsState, REPORT};
 use adapter_contract::sync::lock;
 use consensus_store::{RecordBatch, Records, StoreError, TableWatch};
@@ -177,6 +177,7 @@ impl Driver {
         if holders.is_empty() {
             self.sections.clear();
         } else {
+            self.note_holders(&holders)?;
             self.read_files().await?;
             for _ in 0..READS_MAX {
                 self.read_changes().await?;
@@ -252,6 +253,17 @@ impl Driver {
                 Err(error) => tracing::debug!(%member, %error, "failed to update the escrow; will retry"),
             }
         }
+    }
+
+    /// Makes the next deposit name its holders.
+    fn note_holders(&self, holders: &[MemberId]) -> Result<(), StoreError> {
+        if HOLDERS.get(&self.records, &())?.as_deref() == Some(holders) {
+            return Ok(());
+        }
+
+        let mut batch = RecordBatch::default();
+        HOLDERS.put(&mut batch, &(), &holders.to_vec());
+        self.records.write_unsynced(batch)
     }
 
     fn forget_written_tables(&mut self) {

@@ -11,6 +11,9 @@
 //! A region that can keep no deposit current sends a *withdrawal* to every member. A restore that finds no deposit, or a
 //! later withdrawal, holds all projects (`node_tasks::holds`).
 //!
+//! A change is acknowledged once either holder has it. So a deposit is current only if every holder that it names has
+//! responded. Until then it is merged, but all projects are held.
+//!
 //! A deposit names the format of its rows. `node-migrate` converts those of an earlier one before they are merged.
 
 mod depositor;
@@ -27,7 +30,7 @@ pub(crate) use retrieval::{Confirmed, Search};
 pub(crate) use rows::note_baseline;
 
 use consensus_store::{RecordBatch, Records, StoreError};
-use cpi::ids::ContentDigest;
+use cpi::ids::{ContentDigest, MemberId};
 use node_mesh::{CallError, Endpoint};
 use node_storage::{Table, tables};
 use pieces::{Index, Key, Piece};
@@ -35,6 +38,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 const OWN: Table<(), Own> = Table::versioned::<1>(tables::ESCROW).under(b"own");
+const HOLDERS: Table<(), Vec<MemberId>> = Table::versioned::<1>(tables::ESCROW_HOLDERS).under(b"holders");
 
 /// Returns the pieces that the holder lacks. Once there are none, the deposit replaces the caller's last.
 const DEPOSIT: Endpoint<Deposit, Vec<ContentDigest>> =
@@ -76,6 +80,9 @@ struct Own {
     key: Key,
     /// Raised before rows are read, so a deposit with a higher one than a backup's is newer than that backup.
     sequence: u64,
+    /// That of a deposit which a restore has merged, while a silent holder may have a newer one. Otherwise 0.
+    #[serde(default)]
+    merged: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -92,16 +99,21 @@ struct Found {
     is_latest: bool,
 }
 
+/// Whether one of `members` is a holder, as far as `records` know.
+pub(crate) fn has_holder_among(records: &Records, members: &[MemberId]) -> Result<bool, StoreError> {
+    Ok(HOLDERS.get(records, &())?.unwrap_or_default().iter().any(|holder| members.contains(holder)))
+}
+
 /// Begins a new history under a new key. Its deposits are never applied to a backup from another history, which may have
 /// objects that this one lacks.
 pub(crate) fn begin_history(records: &Records) -> Result<(), StoreError> {
     let mut batch = RecordBatch::default();
-    OWN.put(&mut batch, &(), &Own { key: Key::random(), sequence: 0 });
+    OWN.put(&mut batch, &(), &Own { key: Key::random(), sequence: 0, merged: 0 });
     rows::forget_baseline(records, &mut batch)?;
     records.write_unsynced(batch)
 }
 
-node_storage::stored_tables!(json: OWN);
+node_storage::stored_tables!(json: OWN, HOLDERS);
 
 #[cfg(test)]
 golden::calls!(DEPOSIT, FIND, FETCH);

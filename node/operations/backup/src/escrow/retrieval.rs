@@ -114,13 +114,30 @@ impl Search {
 }
 
 impl Retrieved {
-    /// Merges the deposit, unless the backup is newer. No feature may be running. It can be repeated. Blocking.
+    /// Whether it is newer than the backup, and than every deposit that was merged.
+    pub fn is_news(&self) -> bool {
+        self.index.sequence > self.own.merged.max(self.own.sequence)
+    }
+
+    /// Accepts the merged deposit as the last one. Blocking.
+    pub fn conclude(&self, records: &Records) -> Result<(), EscrowError> {
+        let sequence = self.index.sequence.max(self.own.merged).max(self.own.sequence);
+
+        let mut batch = RecordBatch::default();
+        OWN.put(&mut batch, &(), &Own { sequence, merged: 0, ..self.own });
+        rows::forget_baseline(records, &mut batch)?;
+        Ok(records.commit_blocking(batch)?)
+    }
+
+    /// Merges the deposit, unless the backup or a merged deposit is newer. No feature may be running. It can be repeated, and
+    /// a newer deposit can follow until [`Self::conclude`]. Blocking.
     pub fn merge(&self, records: &Records, data_dir: &Path) -> Result<Confirmed, EscrowError> {
-        let is_backup_newer = self.index.sequence <= self.own.sequence;
+        let is_backup_newer = self.index.sequence <= self.own.sequence && self.own.merged == 0;
+        let is_outdated = is_backup_newer || self.index.sequence < self.own.merged;
         let mut converted = Rows::new();
 
         let mut batch = RecordBatch::default();
-        if !is_backup_newer {
+        if !is_outdated {
             let format = rows::format_of(&self.rows)?;
             converted = node_migrate::convert_deposit(&data_dir.join("records"), &format, self.rows.clone())?;
 
@@ -129,10 +146,9 @@ impl Retrieved {
             sections.extend(BTreeSet::from_iter(converted.keys().map(|(section, _)| *section)));
 
             rows::merge(records, data_dir, &sections, &converted, &mut batch)?;
-            OWN.put(&mut batch, &(), &Own { sequence: self.index.sequence, ..self.own });
+            rows::advance_baseline(records, &sections, &converted, &mut batch)?;
+            OWN.put(&mut batch, &(), &Own { merged: self.index.sequence, ..self.own });
         }
-
-        rows::forget_baseline(records, &mut batch)?;
         records.commit_blocking(batch)?;
 
         // A deposit has only a selection of the tasks, and a late merge leaves the rows that have changed here.

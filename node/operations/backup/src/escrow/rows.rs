@@ -107,6 +107,26 @@ pub(super) fn forget_baseline(records: &Records, batch: &mut RecordBatch) -> Res
     BASELINE.rows(records).delete(batch)
 }
 
+/// Makes a merged `deposit` the baseline for a newer one.
+pub(super) fn advance_baseline(
+    records: &Records,
+    deposited_sections: &[Section],
+    deposit: &Rows,
+    batch: &mut RecordBatch,
+) -> Result<(), StoreError> {
+    for name in BASELINE.rows(records).keys() {
+        let name = name?;
+        if name.0 != FILES && deposited_sections.contains(&name.0) && !deposit.contains_key(&name) {
+            BASELINE.delete(batch, &name);
+        }
+    }
+
+    for (name, value) in deposit {
+        BASELINE.put(batch, name, &ContentDigest::of(value));
+    }
+    Ok(())
+}
+
 /// Writes the files of `deposit`, and adds its rows to `batch`. No feature may be running. Blocking.
 pub(super) fn merge(
     records: &Records,

@@ -2,7 +2,7 @@
 
 use super::pieces::{Key, Piece};
 use super::rows::{self, Rows};
-use super::{DEPOSIT, Deposit, Depositor, FIND, Holder, OWN, Search, begin_history, note_baseline};
+use super::{DEPOSIT, Deposit, Depositor, FIND, Holder, OWN, Search, begin_history, has_holder_among, note_baseline};
 use consensus_store::{Format, RecordBatch, Records};
 use cpi::ids::TaskId;
 use node_api::backups::EscrowState;
@@ -65,6 +65,7 @@ impl Regions {
 
         let Some(deposit) = search.newest else { return false };
         deposit.merge(backup, self.home.dir()).unwrap();
+        deposit.conclude(backup).unwrap();
         true
     }
 }
@@ -106,6 +107,48 @@ async fn a_late_deposit_leaves_what_has_changed_since_the_restore() {
     set(&backup, 2, Some(b"local"));
     assert!(regions.catch_up(&backup).await);
     assert_eq!(Vec::from_iter(volumes(&backup).into_values()), [b"local".to_vec(), b"deposited".to_vec()]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deposit_names_its_holders_and_a_newer_one_can_follow_its_merge() {
+    let regions = Regions::start().await;
+    let backup = regions.back_up("backup");
+    let find = async || {
+        let mut search = Search::default();
+        search.ask(&backup, &regions.home.mesh, vec![HOST]).await.unwrap();
+        search.newest.unwrap()
+    };
+
+    for key in 1..=3 {
+        regions.set(key, Some(b"older")).await;
+    }
+    find().await.merge(&backup, regions.home.dir()).unwrap();
+    assert!(has_holder_among(&backup, &[HOST]).unwrap() && !has_holder_among(&backup, &[HOME]).unwrap());
+    assert!(!find().await.is_news());
+
+    set(&backup, 1, Some(b"local"));
+    regions.set(1, Some(b"newer")).await;
+    regions.set(2, Some(b"newer")).await;
+    regions.set(3, None).await;
+    assert!(find().await.is_news());
+
+    assert!(regions.catch_up(&backup).await);
+    assert_eq!(Vec::from_iter(volumes(&backup).into_values()), [b"local", b"newer"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_vault_returns_from_the_escrow() {
+    let regions = Regions::start().await;
+    let vault = regions.home.dir().join("vault");
+    std::fs::write(&vault, "backed up").unwrap();
+    let backup = regions.back_up("backup");
+
+    std::fs::write(&vault, "changed").unwrap();
+    regions.depositor.barrier.wait().await;
+    std::fs::write(&vault, "backed up").unwrap();
+
+    assert!(regions.catch_up(&backup).await);
+    assert_eq!(std::fs::read(&vault).unwrap(), b"changed");
 }
 
 #[tokio::test(start_paused = true)]

@@ -26,7 +26,13 @@ fn node() -> (TempDir, PathBuf) {
 
 fn back_up(data_dir: &Path, out: &mut dyn Write) -> Contents {
     let stop = CancellationToken::new();
-    let mut output = Output { writer: Writer::new(out), contents: Contents::default(), shared: None, stop: &stop };
+    let mut output = Output {
+        writer: Writer::new(out),
+        contents: Contents::default(),
+        shared: None,
+        stop: &stop,
+        is_optional: false,
+    };
     output.writer.add_bytes("data/keys/artifacts.key", &fs::read(crate::artifacts_key(data_dir)).unwrap()).unwrap();
 
     pack(data_dir, ID, &mut output).unwrap();

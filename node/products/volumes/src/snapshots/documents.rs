@@ -81,11 +81,16 @@ pub(super) fn restore(
     parse(&fields)
 }
 
+/// The time limit of a task that reads or writes `bytes`. Its quote is for this time.
+pub(super) fn max_runtime_s(bytes: u64) -> u64 {
+    3600 + bytes / RATE_MIN
+}
+
 fn common_fields(volume: &str, script: &str, bytes: u64, settings: &VolumeSnapshotSettings) -> Value {
     let mut fields = json!({
         "command": ["sh", "-c", script],
         "volumes": [format!("{volume}:volume")],
-        "max_runtime": format!("{}s", 3600 + bytes / RATE_MIN),
+        "max_runtime": format!("{}s", max_runtime_s(bytes)),
     });
     if let Some(image) = &settings.image {
         fields["image"] = json!(image);

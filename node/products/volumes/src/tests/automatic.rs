@@ -10,8 +10,9 @@ use cpi::task::{Format, parse_task};
 use node_api::access::Owner;
 use node_api::volume_snapshots::{VolumeActivity, VolumeCopies, VolumeSnapshotSettings};
 use node_api::volumes::{NewVolume, VolumeState};
+use node_tasks::holds::{self, ProjectHold};
 use node_tasks::places::note_volume_use;
-use node_testkit::{DAY, HOUR, Network, PROJECT, SECOND, run_for, skip};
+use node_testkit::{DAY, HOME, HOUR, Network, PROJECT, SECOND, run_for, skip};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -83,14 +84,14 @@ fn workspace() -> TaskKind {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_changed_volume_gets_a_daily_snapshot_and_two_are_kept() {
+async fn only_a_changed_volume_gets_a_snapshot_and_two_are_kept() {
     let it = Fixture::new().await;
     assert!(it.after_a_day().await.is_empty());
     assert_eq!(it.snapshots.view(&key()).unwrap().protection.copies, VolumeCopies::Empty);
 
     assert_eq!(it.run(TaskKind::Batch, 1).await, [1]);
-    assert_eq!(it.run(TaskKind::Batch, 2).await, [1]);
-    assert_eq!(it.after_a_day().await, [1, 2]);
+    it.run(TaskKind::Batch, 2).await;
+    assert_eq!(settle(&it.snapshots).await, [1, 2]);
 
     assert_eq!(it.after_a_day().await, [1, 2]);
     assert_eq!(it.tasks.0.lock().unwrap().tasks.len(), 2, "an unused volume is not read");
@@ -109,6 +110,56 @@ async fn only_a_changed_volume_gets_a_daily_snapshot_and_two_are_kept() {
 
     it.tasks.0.lock().unwrap().versions.clear();
     assert_eq!(it.after_a_day().await.len(), 1, "a deleted snapshot is replaced");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_gets_its_snapshot_although_others_were_refused_or_follow_it() {
+    let it = Fixture::new().await;
+    let is_current = || it.snapshots.view(&key()).unwrap().protection.current;
+    let refuse = async |content| {
+        it.start(TaskKind::Batch, content).await;
+        it.tasks.0.lock().unwrap().users.pop();
+    };
+    refuse(0).await;
+    assert_eq!(settle(&it.snapshots).await, [1]);
+
+    it.start(TaskKind::Batch, 1).await;
+    settle(&it.snapshots).await;
+    assert!(!is_current());
+
+    // A refusal during a long task causes one snapshot, and no more.
+    refuse(1).await;
+    for _ in 0..3 {
+        skip(HOUR).await;
+        assert_eq!(settle(&it.snapshots).await, [1, 2]);
+    }
+    assert_eq!(it.tasks.0.lock().unwrap().tasks.len(), 2);
+
+    // The next task has begun before the first ends.
+    it.start(TaskKind::Batch, 2).await;
+    assert_eq!(settle(&it.snapshots).await, [1, 2]);
+    it.tasks.0.lock().unwrap().users.remove(0);
+    assert_eq!(settle(&it.snapshots).await, [2, 3]);
+    assert!(!is_current());
+
+    it.tasks.0.lock().unwrap().content = 3;
+    it.end_tasks();
+    settle(&it.snapshots).await;
+    assert_eq!(settle(&it.snapshots).await, [3, 4]);
+    assert!(is_current());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_held_project_gets_no_snapshot_in_another_region() {
+    let it = Fixture::new().await;
+    let records = &it.home.node.records;
+    holds::hold_projects(records, &[PROJECT.to_owned()], ProjectHold { home: HOME, since_ms: 1 }).unwrap();
+
+    assert!(it.run(TaskKind::Batch, 1).await.is_empty());
+    assert!(it.after_a_day().await.is_empty());
+
+    holds::lift(records, 1).unwrap();
+    assert_eq!(settle(&it.snapshots).await, [1]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -198,6 +198,7 @@ pub fn start_prepared(
     prepare(&mut driver.machine);
     settings.into_iter().for_each(|input| driver.input(input));
     driver.machine.restore(now, restored);
+    driver.records.resume_evictions(&mut driver.machine, now)?;
     driver.input(Input::Pools(parts.pools));
     driver.input(Switch::Draining { on: draining }.input());
     for (pool, on) in cordons {

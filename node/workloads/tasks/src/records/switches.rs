@@ -1,8 +1,10 @@
-//! Persistent operator settings: pool cordons, region draining, and the custodians that other origins allow.
+//! Persistent operator settings: pool cordons, region draining, evictions, and the custodians that other origins allow.
 
 use super::{TaskRecords, TaskRecordsError};
-use consensus_store::RecordBatch;
-use cpi::ids::MemberId;
+use consensus_base::time::{Now, Timestamp};
+use consensus_core::negotiation::Negotiator;
+use consensus_store::{RecordBatch, StoreError};
+use cpi::ids::{MemberId, TaskId};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +13,8 @@ const DRAINING: Table<(), bool> = Table::bincode::<3>(tables::NEGOTIATOR_STATE).
 const CORDONS: Table<String, Cordon> = Table::bincode::<3>(tables::NEGOTIATOR_STATE).under(b"cordon/");
 const ALLOWED: Table<MemberId, (MemberId, BTreeSet<MemberId>)> =
     Table::bincode::<3>(tables::NEGOTIATOR_STATE).under(b"custodians/");
+/// The time and the reason of each eviction.
+const EVICTIONS: Table<TaskId, (Timestamp, String)> = Table::bincode::<3>(tables::NEGOTIATOR_STATE).under(b"evicted/");
 
 /// An operator's cordon setting for one pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +46,24 @@ impl TaskRecords {
         ALLOWED.rows(&self.records).map(|row| Ok(row?.1)).collect()
     }
 
+    /// Stores the eviction of a guest's task, so that it outlasts a restart or a restore. Durable on return.
+    pub async fn store_eviction(&self, task: TaskId, why: &str) -> Result<(), StoreError> {
+        let mut batch = RecordBatch::default();
+        EVICTIONS.put(&mut batch, &task, &(node_api::time::now(), why.to_owned()));
+        self.records.commit(batch).await
+    }
+
+    /// Passes the stored evictions to a negotiator that has restored its leases, and deletes those that are over. Blocking.
+    pub(crate) fn resume_evictions(&self, machine: &mut Negotiator, now: Now) -> Result<(), TaskRecordsError> {
+        for row in EVICTIONS.rows(&self.records) {
+            let (task, (at, why)) = row?;
+            if !machine.resume_eviction(now, task, &why, now.wall.0.saturating_sub(at.0)) {
+                drop(EVICTIONS.remove(&self.records, &task));
+            }
+        }
+        Ok(())
+    }
+
     /// Whether the operator set this region to drain.
     pub fn draining(&self) -> Result<bool, TaskRecordsError> {
         Ok(DRAINING.get(&self.records, &())?.unwrap_or(false))
@@ -61,4 +83,4 @@ impl TaskRecords {
     }
 }
 
-node_storage::stored_tables!(binary: DRAINING, CORDONS, ALLOWED);
+node_storage::stored_tables!(binary: DRAINING, CORDONS, ALLOWED, EVICTIONS);

@@ -2,8 +2,8 @@
 
 use crate::service::TaskService;
 use axum::extract::State;
-use axum::http::StatusCode;
-use node_api::backups::RestoreHolds;
+use node_api::access::Permission;
+use node_api::backups::{ReleasedHolds, RestoreHolds};
 use node_api::problem::ApiError;
 use node_dependencies::{Dependencies, Kind};
 use node_http::audited;
@@ -35,19 +35,29 @@ pub(super) async fn restore_holds(
 }
 
 /// Confirms that a project's policy, tasks and services are as its owners want them, and lets all of them go on.
+///
+/// That needs the permission `users`. With only `submit` in the project, it releases the caller's own tasks.
 #[utoipa::path(delete, path = "/v1/restore/holds/{project}", tag = "backups",
     params(("project" = String, Path, description = "The project's name")),
-    responses((status = 204, description = "Done")))]
+    responses((status = 200, description = "What was released", body = ReleasedHolds)))]
 pub(super) async fn release_restore_hold(
     Service(tasks): Service<Arc<TaskService>>,
     caller: Caller,
     Path(project): Path<String>,
-) -> Result<StatusCode, ApiError> {
-    if !tasks.release_project(&project, caller.user()).await? {
-        let error = ApiError::not_found(format!("hold of project {project:?}"));
-        return Err(error.hint("`causeway restore --status` lists the holds."));
+) -> Result<Json<ReleasedHolds>, ApiError> {
+    let administration = caller.require(Permission::Users, None);
+    if administration.is_err() {
+        caller.require(Permission::Submit, Some(&project))?;
     }
 
+    let Some(released) = tasks.release_project(&project, caller.user(), administration.is_ok()).await? else {
+        administration
+            .map_err(|error| error.hint("Without it, you can release only your own tasks, and none is held."))?;
+
+        let error = ApiError::not_found(format!("hold of project {project:?}"));
+        return Err(error.hint("`causeway restore --status` lists the holds."));
+    };
+
     audited::note_project(&project);
-    Ok(StatusCode::NO_CONTENT)
+    Ok(Json(released))
 }

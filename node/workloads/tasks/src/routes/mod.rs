@@ -52,7 +52,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         restrictions::set_policy => Region(Users),
         restrictions::remove_policy => Region(Users),
         holds::restore_holds => Region(Backup),
-        holds::release_restore_hold => Region(Users),
+        holds::release_restore_hold => SignedIn,
         tasks::cancel => Task(Cancel),
         retry::retry => Task(Submit),
         retry::quote_retry => Task(Submit),

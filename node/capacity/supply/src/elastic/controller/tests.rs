@@ -194,6 +194,24 @@ fn the_first_machine_of_a_gang_waits_for_the_last() {
 }
 
 #[test]
+fn a_pool_that_a_restore_holds_starts_no_machine_until_its_release() {
+    let folder = tempfile::tempdir().unwrap();
+    let records = consensus_store::Records::open(folder.path()).unwrap();
+    let mut world = World::new(1, 1, 4);
+    drop(crate::elastic::state::POOLS.store(&records, "pool", &world.stored));
+
+    crate::elastic::hold_all(&records).unwrap();
+    world.stored = crate::elastic::state::POOLS.get(&records, "pool").unwrap().unwrap();
+    world.gang = 2;
+    world.run(2 * JOIN_TIMEOUT_S);
+    assert_eq!(world.count(Event::Requested), 0);
+
+    world.stored.is_held = false;
+    world.run(20);
+    assert_eq!(world.count(Event::Requested), 2);
+}
+
+#[test]
 fn a_machine_that_reboots_is_kept_and_one_that_stays_offline_is_replaced() {
     let mut world = World::new(2, 1, 1);
     let connect = |world: &mut World, is_connected: bool| {
