@@ -12,11 +12,8 @@ MANUAL = "docs/operate/backup.md"
 class Loss(Enum):
     """The table that is not in escrow, and the words for it in one of the manual's tables of losses."""
 
-    PLUGINS = ("PLUGINS", "Changes to the vault, plugins and work orders")
-    WORK_ORDERS = ("ORDERS", "Changes to the vault, plugins and work orders")
     UPLOADS = ("ARTIFACT_OWNERS", "Uploaded inputs")
     PARTNER_DOCUMENTS = ("PARTNER_DOCUMENTS", "partners' documents")
-    MEMBER_INVITATIONS = ("INVITATIONS", "invitations of members")
 
 
 def check_declarations() -> list[str]:

@@ -14,10 +14,10 @@ class Reason(Enum):
     UPKEEP = "maintains this copy of the data, and decides nothing about an object"
     TRANSIENT = "has an effect that a plain restart or the run's end removes too"
     LOGIN = "issues a credential, which its user requests again"
-    ENDS_NODE = "ends or replaces the node that a backup is of"
+    ENDS_NODE = "ends or replaces the node that a backup is of, or votes to replace the registry"
     STANDBY = "concerns a pair of nodes, which no backup has: a restored node has no standby and no token for one"
     RELEASE = "needs an earlier restore; the trial without the escrow calls it"
-    NEEDS_PLATFORM = "needs a real platform, and stores only a plugin's registration, which is a known loss"
+    NEEDS_PLATFORM = "needs a real platform, and stores a plugin's registration, as `POST /adapters` does"
 
 
 EXEMPT: dict[Reason, list[str]] = {
@@ -30,7 +30,6 @@ EXEMPT: dict[Reason, list[str]] = {
         "POST /identifiers:encode",
         "POST /identifiers:resolve",
         "POST /machines:quote",
-        "POST /plans",
         "POST /project-invitations:inspect",
         "POST /pseudonyms/{guest}/resolve",
         "POST /scheduling-policy:preview",
@@ -72,6 +71,7 @@ EXEMPT: dict[Reason, list[str]] = {
     Reason.TRANSIENT: [
         "DELETE /adapters/{adapter}/addition",
         "POST /adapters/{adapter}/reset",
+        "POST /plans",
         "POST /pools/{pool}/signal",
         "POST /tasks/{id}/apps",
     ],

@@ -4,7 +4,6 @@ from typing import Any
 
 from api import Reading
 from change import Scene, Stage, Steps, change
-from losses import Loss
 from world import HOME, THIRD
 
 NEWCOMER = "harbin"
@@ -119,7 +118,7 @@ def invitation_reading(s: Scene) -> Reading:
     return s.home.list_reading("/members/invitations", "id", "state", region=s.name)
 
 
-@change("POST /members/invitations", loss=Loss.MEMBER_INVITATIONS)
+@change("POST /members/invitations")
 def invite_member(s: Scene) -> Steps:
     yield invitation_reading(s)
     s.home.post("/members/invitations", region=s.name)

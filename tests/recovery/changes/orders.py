@@ -1,20 +1,19 @@
 """Work orders and their templates."""
 
 from change import Scene, Steps, change
-from losses import Loss
 from world import GIB
 
 from .objects import new_pool
 
 
-@change("PUT /order-templates/{pool}/{kind}", loss=Loss.WORK_ORDERS)
+@change("PUT /order-templates/{pool}/{kind}")
 def set_template(s: Scene) -> Steps:
     template = f"/order-templates/{new_pool(s)}/machine"
     yield s.home.reading(template, "settings.instructions")
     s.home.put(template, instructions="label the cables")
 
 
-@change("DELETE /order-templates/{pool}/{kind}", loss=Loss.WORK_ORDERS)
+@change("DELETE /order-templates/{pool}/{kind}")
 def clear_template(s: Scene) -> Steps:
     template = f"/order-templates/{new_pool(s)}/machine"
     s.home.put(template, instructions="label the cables")
@@ -30,14 +29,14 @@ def open_order(s: Scene) -> str:
     return f"/orders/{orders[0]['id']}"
 
 
-@change("POST /orders/{order}/actions", loss=Loss.WORK_ORDERS)
+@change("POST /orders/{order}/actions")
 def claim_order(s: Scene) -> Steps:
     order = open_order(s)
     yield s.home.reading(order, "state", "assignee")
     s.home.post(f"{order}/actions", action="claim")
 
 
-@change("PUT /orders/{order}/access", loss=Loss.WORK_ORDERS)
+@change("PUT /orders/{order}/access")
 def deliver_order(s: Scene) -> Steps:
     order = open_order(s)
     s.home.post(f"{order}/actions", action="claim")
@@ -45,21 +44,21 @@ def deliver_order(s: Scene) -> Steps:
     s.home.put(f"{order}/access", host="127.0.0.1", user="guest", password="secret")
 
 
-@change("POST /orders/{order}/comments", loss=Loss.WORK_ORDERS)
+@change("POST /orders/{order}/comments")
 def comment_on_order(s: Scene) -> Steps:
     order = open_order(s)
     yield s.home.reading(order, "comments")
     s.home.post(f"{order}/comments", text="the rack is ready")
 
 
-@change("POST /orders/{order}/attachments", loss=Loss.WORK_ORDERS)
+@change("POST /orders/{order}/attachments")
 def attach_to_order(s: Scene) -> Steps:
     order = open_order(s)
     yield s.home.reading(order, "attachments")
     s.home.post(f"{order}/attachments?file_name=plan.txt", b"rack 4")
 
 
-@change("DELETE /orders/{order}/attachments/{id}", loss=Loss.WORK_ORDERS)
+@change("DELETE /orders/{order}/attachments/{id}")
 def remove_attachment(s: Scene) -> Steps:
     order = open_order(s)
     s.home.post(f"{order}/attachments?file_name=plan.txt", b"rack 4")

@@ -2,7 +2,6 @@
 
 from api import Reading
 from change import Scene, Steps, change
-from losses import Loss
 
 PROGRAM = "causeway-adapter-fake"
 
@@ -15,27 +14,27 @@ def plugin_reading(s: Scene) -> Reading:
     return s.home.reading(f"/adapters/{s.name}", "plugin.sha256")
 
 
-@change("POST /adapters", loss=Loss.PLUGINS)
+@change("POST /adapters")
 def register_plugin(s: Scene) -> Steps:
     yield plugin_reading(s)
     register(s)
 
 
-@change("DELETE /adapters/{adapter}", loss=Loss.PLUGINS)
+@change("DELETE /adapters/{adapter}")
 def remove_plugin(s: Scene) -> Steps:
     register(s)
     yield plugin_reading(s)
     s.home.delete(f"/adapters/{s.name}")
 
 
-@change("POST /adapters/{adapter}/swap", loss=Loss.PLUGINS)
+@change("POST /adapters/{adapter}/swap")
 def swap_plugin(s: Scene) -> Steps:
     register(s)
     yield plugin_reading(s)
     s.home.post(f"/adapters/{s.name}/swap", s.world.plugin(PROGRAM, 2))
 
 
-@change("POST /adapters/{adapter}/rollback", loss=Loss.PLUGINS)
+@change("POST /adapters/{adapter}/rollback")
 def roll_back_plugin(s: Scene) -> Steps:
     register(s)
     s.home.post(f"/adapters/{s.name}/swap", s.world.plugin(PROGRAM, 2))

@@ -51,7 +51,7 @@ impl Fault {
 }
 
 /// The stored part of an alert about a fault.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct History {
     pub tasks: Vec<AffectedTask>,
     pub closed_at: Option<String>,
@@ -128,16 +128,10 @@ impl Table {
                 }
                 _ => return true,
             };
-
-            // Each write of a row makes the escrow read the table.
-            let fault = Some(History { tasks: timer.tasks.clone(), closed_at: None, is_recurrent });
-            let is_stored = self
-                .row(id)
-                .is_some_and(|row| row.alert.summary == summary && row.project == project && row.fault == fault);
-            if !is_stored && let Some(row) = self.row_mut(id) {
+            if let Some(row) = self.row_mut(id) {
                 row.alert.summary = summary;
                 row.project = project;
-                row.fault = fault;
+                row.fault = Some(History { tasks: timer.tasks.clone(), closed_at: None, is_recurrent });
             }
             true
         });

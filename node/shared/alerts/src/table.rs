@@ -135,10 +135,6 @@ impl Table {
         self.row_mut(id).map(|row| &mut row.alert)
     }
 
-    pub fn row(&self, id: u64) -> Option<&Row> {
-        self.rows.get(&id)
-    }
-
     pub fn row_mut(&mut self, id: u64) -> Option<&mut Row> {
         let row = self.rows.get_mut(&id)?;
         self.changed.insert(id);

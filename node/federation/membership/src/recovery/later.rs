@@ -7,7 +7,7 @@ use node_telemetry::spawn::spawn_blocking;
 use serde::{Deserialize, Serialize};
 
 /// For a member that cannot be dialled. The others get the same request over the join protocol.
-const ENTRIES: Endpoint<u64, Page> = Endpoint::new("registry.later_entries").bytes_max(1 << 10, 4 << 20);
+const ENTRIES: Endpoint<u64, Page> = Endpoint::new("registry.later_entries").bytes_max(1 << 10, 2 << 20);
 const ATTEMPTS_MAX: u32 = 3;
 /// Bounds the memory that a member can make this node use.
 const BYTES_MAX: usize = 512 << 20;

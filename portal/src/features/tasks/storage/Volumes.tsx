@@ -81,6 +81,7 @@ const copies = enumeration({
   one_copy: ['One copy', '仅一份', 'warning'],
   other_machine: ['Two machines', '两台机器', 'success'],
   other_region: ['Two regions', '两个区域', 'success'],
+  outdated: ['Older snapshot', '较早的快照', 'warning'],
 });
 
 type Volume = Schema['LastingVolumeView'];
@@ -121,9 +122,11 @@ function SnapshotQuote({ volume: { project, name } }: { volume: Volume }): React
 
 function Copies({ volume: { protection } }: { volume: Volume }): ReactNode {
   if (!protection) return null;
+
+  const isOutdated = !protection.current && ['other_machine', 'other_region'].includes(protection.copies);
   return (
     <>
-      {copies.status(protection.copies)}
+      {copies.status(isOutdated ? 'outdated' : protection.copies)}
       {protection.snapshot_at && (
         <div className="muted">
           <Time value={protection.snapshot_at} />
