@@ -30,6 +30,7 @@ EXEMPT: dict[Reason, list[str]] = {
         "POST /identifiers:encode",
         "POST /identifiers:resolve",
         "POST /machines:quote",
+        "POST /plans",
         "POST /project-invitations:inspect",
         "POST /pseudonyms/{guest}/resolve",
         "POST /scheduling-policy:preview",
@@ -71,7 +72,6 @@ EXEMPT: dict[Reason, list[str]] = {
     Reason.TRANSIENT: [
         "DELETE /adapters/{adapter}/addition",
         "POST /adapters/{adapter}/reset",
-        "POST /plans",
         "POST /pools/{pool}/signal",
         "POST /tasks/{id}/apps",
     ],
