@@ -151,7 +151,7 @@ impl<'a> Plan<'a> {
             manifest.shared_folder = Some(shared.files.root.to_string_lossy().into_owned());
         }
 
-        let writer = Writer::new(out);
+        let writer: Writer<&mut dyn Write> = Writer::new(out);
         let mut output = Output { writer, contents: self.contents, shared, stop: &sources.stop, is_optional: false };
         output.writer.add_bytes(MANIFEST, &serde_json::to_vec_pretty(&manifest).expect("plain fields"))?;
         output.writer.add_bytes(CONFIG, &std::fs::read(&sources.config).map_err(at(&sources.config))?)?;

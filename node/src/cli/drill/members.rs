@@ -58,9 +58,10 @@ fn problem(refusal: Refusal) -> &'static str {
 
 /// The member id of the command's node, if that runs and another member is connected to it.
 pub(super) async fn connected_member(context: &Context) -> Option<String> {
-    let members = context.client().ok()?.list_as::<MemberView>("/v1/members", Vec::new(), true).await.ok()?.items;
+    let page = context.client().ok()?.list_as::<MemberView>("/v1/members", Vec::new(), true).await.ok()?;
+    let members = &page.items;
     let is_connected = members.iter().any(|member| member.connection == "connected");
-    members.into_iter().find(|member| is_connected && member.connection == "self").map(|member| member.id)
+    members.iter().find(|member| is_connected && member.connection == "self").map(|member| member.id.clone())
 }
 
 /// Asks the members as the restored node would. `live` is the node on this machine, if there is one, and `connected` the
