@@ -69,6 +69,8 @@ class Change:
     stage: Stage
     loss: Loss | None
     regions_min: int
+    # It leaves its object's files only on the disk that is lost, so they return only if the backup has them.
+    needs_backup: bool
 
     def selectors(self) -> set[str]:
         """Its own name and its module's."""
@@ -79,10 +81,11 @@ CHANGES: list[Change] = []
 
 
 def change(
-    *routes: str, stage: Stage = Stage.ANY, loss: Loss | None = None, regions_min: int = 2
+    *routes: str, stage: Stage = Stage.ANY, loss: Loss | None = None, regions_min: int = 2, needs_backup: bool = False
 ) -> Callable[[Script], Script]:
     def register(script: Script) -> Script:
-        CHANGES.append(Change(script.__name__.replace("_", "-"), routes, script, stage, loss, regions_min))
+        name = script.__name__.replace("_", "-")
+        CHANGES.append(Change(name, routes, script, stage, loss, regions_min, needs_backup))
         return script
 
     return register

@@ -15,6 +15,8 @@ def held_projects(world: World) -> set[str]:
 
 
 def may_be_lost(one: Progress) -> bool:
+    if one.change.needs_backup:
+        return not one.was_prepared_at_backup
     return one.change.loss is not None and not one.was_done_at_backup
 
 

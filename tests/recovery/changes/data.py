@@ -95,7 +95,7 @@ def copy_dataset(s: Scene) -> Steps:
     s.project.put(f"{dataset}/copies/{PARTNER}")
 
 
-@change("DELETE /datasets/{dataset}/copies/{region}")
+@change("DELETE /datasets/{dataset}/copies/{region}", needs_backup=True)
 def delete_copy(s: Scene) -> Steps:
     dataset = new_dataset(s, HOME, "--copies", 1)
     s.project.put(f"{dataset}/copies/{PARTNER}")
