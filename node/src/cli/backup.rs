@@ -397,15 +397,12 @@ pub(super) async fn status(context: &Context) -> Result<Exit, CliError> {
     }
     if report["objects"] != "recovered" {
         context.output.say(
-            "users, tokens, secrets, policies, budgets, pools, datasets, volumes, services and other objects are those of the \
-             backup: repeat the later changes, revocations first. Newer volumes and datasets in other regions appear in the \
+            "users, tokens, secrets, the vault, policies, budgets, pools, datasets, volumes, services and other objects are \
+             those of the backup: repeat the later changes, revocations first. Newer volumes and datasets in other regions appear in the \
              project `_restored`",
         );
     }
-    context.output.say(
-        "no other member has this region's vault, plugins or work orders: repeat the changes made to them since the \
-         backup. Tasks submitted since then send no `notify` messages",
-    );
+    context.output.say("tasks that were submitted since the backup send no `notify` messages");
     super::holds::show(&holds, context).await?;
     Ok(Exit::Ok)
 }

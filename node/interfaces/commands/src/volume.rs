@@ -11,7 +11,7 @@ use crate::task::volume_copy::CopyArgs;
 use crate::{Client, Context, ListArgs, confirm, spending};
 use clap::Subcommand;
 use cpi::units::ByteSize;
-use node_api::volume_snapshots::VolumeProtection;
+use node_api::volume_snapshots::{VolumeCopies, VolumeProtection};
 use node_api::volumes::{NewVolume, VolumeQuotaChange, VolumeSize};
 use reqwest::Method;
 use serde_json::Value;
@@ -250,7 +250,9 @@ fn show(context: &Context, mut shown: Value, columns: &[Column], name: &str) -> 
 
             let protection = serde_json::from_value::<VolumeProtection>(volume["protection"].clone()).ok();
             if let Some(protection) = &protection {
-                volume["copies"] = snapshots::copies_text(protection).into();
+                // The one copy is the volume itself.
+                let has_none = volume["state"] == "lost" && protection.copies == VolumeCopies::OneCopy;
+                volume["copies"] = if has_none { "none" } else { snapshots::copies_text(protection) }.into();
                 volume["snapshot_at"] = protection.snapshot_at.clone().into();
             }
 

@@ -187,8 +187,12 @@ impl DatasetRepair {
         let could_have_more =
             || version.wanted_copies(datasets.me) > 1 && !datasets.destinations(key, version).is_empty();
         let (kind, summary, next_step) = if version.stored_in.is_empty() {
-            let next_step = "Upload it again with `causeway data put`, restore a backup, or delete it. \
-                The upload also becomes the latest version; delete that one if tasks should keep reading a newer one.";
+            let next_step = if version.task.is_some() {
+                "A task wrote it, or it is a volume's snapshot. Restore a backup that has it, make it again, or delete it."
+            } else {
+                "Upload it again with `causeway data put`, restore a backup, or delete it. \
+                The upload also becomes the latest version; delete that one if tasks should keep reading a newer one."
+            };
             (DATASET_LOST, format!("no region has a whole copy of dataset {name} any more"), next_step)
         } else if has_one_copy && (!version.lost_in.is_empty() || could_have_more()) {
             let next_step = "`causeway data show` has the reason, and `causeway data copy` adds a copy.";

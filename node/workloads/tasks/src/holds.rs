@@ -161,7 +161,7 @@ fn unreadable(error: impl Into<TaskRecordsError>) -> ApiError {
 impl TaskService {
     /// Names the release as the next step of a task or an array that waits for it.
     pub(crate) fn with_hold_advice(&self, id: TaskId, mut reason: ReasonView) -> ReasonView {
-        if reason.code == ReasonCode::Queued.code()
+        if [ReasonCode::Queued, ReasonCode::WaitingForTasks].iter().any(|code| reason.code == code.code())
             && let Ok(Some(hold)) = TASK_HOLDS.get(self.store_of_records(), &id)
         {
             reason.sentence = "The task is held since its region was restored from a backup.".to_owned();

@@ -115,6 +115,12 @@ fn show(output: &Output, view: &Reply<ProjectPolicyView>) -> Result<(), CliError
     if view.custodians.len() < 2 {
         output.say("without two other custodians, only this region stores the project's tasks: give it a standby");
     }
+    if view.escrow.is_empty() {
+        output.warn_always(
+            "no other region may keep this region's escrow, so a restore undoes the changes of every project since the \
+             backup, and holds their work. The escrow is encrypted: allow a region of this country as a custodian",
+        );
+    }
     if !view.outside.is_empty() {
         output
             .warn_always(&format!("these are older than the policy, and do not meet it: {}", view.outside.join(", ")));
