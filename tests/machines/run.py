@@ -106,7 +106,8 @@ def add_platforms(regions: Regions, platforms: Path) -> None:
     state = platforms / "vmware/state"
     regions.at(
         PROVIDER,
-        f"adapter add vsphere --cluster DC0_C0 --template DC0_C0_RP0_VM0 --cacert {state}/ca.pem {common}",
+        f"adapter add vsphere --cluster DC0_C0 --template DC0_C0_RP0_VM0 --cacert {state}/ca.pem {common}"
+        " --set isolates_machines=true",
         GOVC_URL=f"https://localhost:{os.environ.get('CAUSEWAY_VMWARE_PORT', '18989')}/sdk",
         GOVC_USERNAME="causeway",
         GOVC_PASSWORD=(state / "password").read_text(),

@@ -559,7 +559,8 @@ pub trait Adapter: Send + Sync + 'static {
     }
 
     /// Starts creating a machine, or returns the existing one with this tag. It gets at least the requested size, its disk
-    /// included. If the platform has a firewall, it admits only the node, and a worker also the other workers.
+    /// included. It admits only the node, and a worker also the other workers. A backend that cannot ensure that must
+    /// declare [`PoolLimits::unisolated`].
     async fn provision(&self, request: ProvisionRequest) -> Result<Resource, AdapterError> {
         let _ = request;
         Err(AdapterError::unsupported("make machines"))

@@ -42,6 +42,11 @@ pub fn takes_whole_server(need: &Quantity, server: &Quantity) -> bool {
     need.cpu_milli >= server.cpu_milli || (server.chip_milli > 0 && need.chip_milli >= server.chip_milli)
 }
 
+/// The health note of a backend that declares its pools [unisolated](crate::limits::PoolLimits::unisolated).
+pub fn unisolated_note(cause: &str) -> String {
+    format!("other regions get no machines here, and their tasks need `placement.accept_unisolated`: {cause}")
+}
+
 /// Why a guest's command was not started. The task is then placed again.
 pub fn not_isolated(cause: &str) -> Reason {
     let detail = format!(

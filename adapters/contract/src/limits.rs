@@ -2,7 +2,7 @@
 //! would never start.
 
 use crate::chips::is_shareable;
-use cpi::resource::ServerClass;
+use cpi::resource::{PoolSpec, ServerClass};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,12 +22,21 @@ pub struct PoolLimits {
     /// By server class, the amounts of chips that a run can have on one server, in thousandths. A class that is not
     /// listed can allocate any amount.
     pub chip_amounts: BTreeMap<String, BTreeSet<u64>>,
+    /// Why the pool's machines admit other tenants' machines, if they do. Only for backends that provision. The pool
+    /// then rents no machine to another region, and runs only those guests that accept this.
+    pub unisolated: Option<String>,
     /// The server classes whose chips are only declared: their runs get no device. Only built-in backends report them.
     #[serde(skip)]
     pub declared_chips: BTreeSet<String>,
 }
 
 impl PoolLimits {
+    /// The limits of `pools` on a platform that cannot keep their machines apart.
+    pub fn of_unisolated(pools: &[PoolSpec], why: &str) -> BTreeMap<String, Self> {
+        let limits = Self { unisolated: Some(why.to_owned()), ..Self::default() };
+        pools.iter().map(|pool| (pool.name.clone(), limits.clone())).collect()
+    }
+
     /// Adds to the amounts of `class` those of 1 to `count` devices, each of `each_milli` thousandths of a chip.
     pub fn allow_chips(&mut self, class: &str, each_milli: u64, count: u64) {
         let amounts = (1..=count.min(MULTIPLES_MAX)).map(|count| count.saturating_mul(each_milli));

@@ -5823,6 +5823,9 @@ pub struct PoolLimits {
         ::prost::alloc::string::String,
         ChipAmounts,
     >,
+    /// Why the pool's machines admit other tenants' machines, if they do. Only for plugins that provision.
+    #[prost(string, optional, tag = "5")]
+    pub unisolated: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The amounts of chips that a run can have on one server.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

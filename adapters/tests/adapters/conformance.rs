@@ -49,7 +49,6 @@ fn fake_options() -> Options {
 fn on_command(adapter: &FakeAdapter) -> Disturbances {
     let (stalling, filling, losing) = (adapter.clone(), adapter.clone(), adapter.clone());
     Disturbances {
-        kill: None,
         stall: Some(Box::new(move |stalled| stalling.set_stalled(stalled))),
         quota: Some(Box::new(move |full| {
             filling.set_full(full);
@@ -59,6 +58,7 @@ fn on_command(adapter: &FakeAdapter) -> Disturbances {
             losing.lose(key);
             std::future::ready(()).boxed()
         })),
+        ..Disturbances::default()
     }
 }
 

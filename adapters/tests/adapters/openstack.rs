@@ -3,6 +3,7 @@
 mod chips;
 mod outages;
 mod sizing;
+mod tenants;
 
 use crate::common;
 use adapter_contract::contract::{Adapter as _, AdapterError, AdapterHealth, RunKey, RunRequest, RunState, RunVolume};

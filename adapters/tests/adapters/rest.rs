@@ -79,7 +79,11 @@ fn options() -> Options {
 /// Runs the conformance suite. `platform` is the description for the results matrix.
 async fn conforms(site: &Site, platform: Option<&str>) {
     let (filling, losing) = (Arc::clone(&site.orchard), Arc::clone(&site.orchard));
+    let observed = Arc::clone(&site.orchard);
     let disturbances = Disturbances {
+        asked_guest: Some(Box::new(move |machine| {
+            std::future::ready(observed.state().land.machines[&machine.handle].was_shut_down).boxed()
+        })),
         quota: Some(Box::new(move |full| {
             filling.state().faults.full = full;
             std::future::ready(()).boxed()

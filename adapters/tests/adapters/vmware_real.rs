@@ -153,6 +153,9 @@ async fn vmware_conforms() {
     let host = Arc::new(host);
     let mut disturbances = Disturbances::of_process(&host, "vcenter");
     disturbances.lose = Some(Box::new(|key| Box::pin(async move { drop(stage("delete", machine_of(key)).await) })));
+    disturbances.asked_guest = Some(Box::new(|machine| {
+        Box::pin(async move { stage("first-stop", format!("causeway-{}", machine.tag)).await == "ShutdownGuest" })
+    }));
     let results = conformance::run_disturbed(&adapter, &options(), &disturbances).await;
     for result in results.iter().filter(|result| result.failure.is_some()) {
         eprintln!("{result:?}");

@@ -19,6 +19,8 @@ var turn sync.Mutex
 // Guarded by turn.
 var (
 	logins int
+	// The first method that was called to stop each machine.
+	firstStops = map[types.ManagedObjectReference]string{}
 	// The machine at whose next read the reader's session ends.
 	endSessionAt types.ManagedObjectReference
 	// The cookie of the session that ended.
@@ -107,6 +109,10 @@ func stage(service *simulator.Service, password string) {
 			fmt.Fprint(w, logins)
 			return
 		}
+		if r.FormValue("what") == "first-stop" {
+			withMachine(r.FormValue("machine"), func(vm *simulator.VirtualMachine) { fmt.Fprint(w, firstStops[vm.Self]) })
+			return
+		}
 		session := &simulator.Session{UserSession: types.UserSession{UserName: user}, Registry: simulator.NewRegistry()}
 		action := actions[r.FormValue("what")]
 		do := func(vm *simulator.VirtualMachine) {
@@ -133,6 +139,9 @@ func stage(service *simulator.Service, password string) {
 		}
 		if method.Name == "Login" {
 			logins++
+		}
+		if (method.Name == "ShutdownGuest" || method.Name == "PowerOffVM_Task") && firstStops[method.This] == "" {
+			firstStops[method.This] = method.Name
 		}
 		if read, ok := method.Body.(*types.RetrievePropertiesEx); ok && read.SpecSet[0].ObjectSet[0].Obj == endSessionAt {
 			endSessionAt, endedSession = types.ManagedObjectReference{}, r.Header.Get("Cookie")

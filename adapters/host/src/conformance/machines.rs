@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 const SMALL: Quantity = Quantity { cpu_milli: 1000, memory_bytes: 64 << 20, storage_bytes: 0, chip_milli: 0 };
 
 impl Suite<'_> {
-    fn machine(&self) -> ProvisionRequest {
+    pub(super) fn machine(&self) -> ProvisionRequest {
         ProvisionRequest {
             tag: ResourceTag(self.key().task),
             pool: self.options.pool.clone(),
@@ -256,21 +256,31 @@ impl Suite<'_> {
             (PowerAction::Start, ResourceState::Ready),
             (PowerAction::Restart, ResourceState::Ready),
         ] {
-            let power = || self.adapter.power(request.tag, action);
-            if action == PowerAction::Restart {
-                // A repeat would restart the machine again.
-                self.retry_if_busy(power).await?;
-            } else {
-                let has_state = |machine: Option<&Resource>| machine.is_some_and(|machine| machine.state == state);
-                self.repeat_while_pending(request.tag, power, has_state).await?;
-            }
-            self.until_machine(request.tag, &state).await?;
+            self.switch(request.tag, action, &state).await?;
         }
         let machine = self.adapter.resource(request.tag).await.map_err(text)?;
         ensure(machine.as_ref().is_some_and(|machine| machine.has.fits(&larger)), || {
             format!("not resized: {machine:?}")
         })?;
         self.release_and_wait(request.tag).await
+    }
+
+    /// Applies `action`, and waits until the machine has `state`.
+    pub(super) async fn switch(
+        &self,
+        tag: ResourceTag,
+        action: PowerAction,
+        state: &ResourceState,
+    ) -> Result<Resource, String> {
+        let power = || self.adapter.power(tag, action);
+        if action == PowerAction::Restart {
+            // A repeat would restart the machine again.
+            self.retry_if_busy(power).await?;
+        } else {
+            let has_state = |machine: Option<&Resource>| machine.is_some_and(|machine| machine.state == *state);
+            self.repeat_while_pending(tag, power, has_state).await?;
+        }
+        self.until_machine(tag, state).await
     }
 
     /// Repeats `call` until its reply is not pending, or until `is_done` accepts the machine's status.
@@ -305,18 +315,18 @@ impl Suite<'_> {
     }
 
     /// Provisions a machine and waits until the platform has finished creating it.
-    async fn provision_and_wait(&self, request: &ProvisionRequest) -> Outcome {
+    pub(super) async fn provision_and_wait(&self, request: &ProvisionRequest) -> Outcome {
         let exists = |machine: Option<&Resource>| machine.is_some_and(|it| it.state != ResourceState::Pending);
         self.repeat_while_pending(request.tag, || self.adapter.provision(request.clone()), exists).await
     }
 
-    async fn until_machine(&self, tag: ResourceTag, wanted: &ResourceState) -> Outcome {
+    pub(super) async fn until_machine(&self, tag: ResourceTag, wanted: &ResourceState) -> Result<Resource, String> {
         let deadline = tokio::time::Instant::now() + self.options.patience;
         let mut pause = FIRST_PAUSE;
         loop {
             let machine = self.retry_if_busy(|| self.adapter.resource(tag)).await?;
-            if machine.as_ref().is_some_and(|machine| machine.state == *wanted) {
-                return Ok(());
+            if let Some(machine) = machine.as_ref().filter(|machine| machine.state == *wanted) {
+                return Ok(machine.clone());
             }
             if tokio::time::Instant::now() >= deadline {
                 return Err(format!("waited for {wanted:?}: {machine:?}"));
@@ -327,7 +337,7 @@ impl Suite<'_> {
     }
 
     /// Releases a machine and waits until it is gone, because another case may measure free capacity.
-    async fn release_and_wait(&self, tag: ResourceTag) -> Outcome {
+    pub(super) async fn release_and_wait(&self, tag: ResourceTag) -> Outcome {
         let is_gone = |machine: Option<&Resource>| machine.is_none_or(|it| it.state == ResourceState::Released);
         self.repeat_while_pending(tag, || self.adapter.release(tag), is_gone).await?;
 

@@ -15,11 +15,14 @@ mod process;
 pub mod programs;
 pub mod results;
 mod runs;
+mod tenants;
 
 pub use chips::drives;
 pub use pace::Pace;
+pub use tenants::Connection;
 
 use adapter_contract::contract::{Adapter, RunKey, RunRequest};
+use adapter_contract::resources::Resource;
 use adapter_contract::role::RunRole;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::{ChipKind, Quantity};
@@ -92,7 +95,10 @@ impl CaseResult {
 /// An action that a test performs directly on the platform, bypassing the backend.
 pub type Staged<T> = Box<dyn Fn(T) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// Faults that a test can inject.
+/// A fact that a test reads directly from the platform, bypassing the backend.
+pub type Observed<T> = Box<dyn Fn(T) -> BoxFuture<'static, bool> + Send + Sync>;
+
+/// Faults that a test can inject, and what it can see of the platform.
 #[derive(Default)]
 pub struct Disturbances {
     /// Kills the backend's process without warning; the host replaces it.
@@ -103,6 +109,10 @@ pub struct Disturbances {
     pub quota: Option<Staged<bool>>,
     /// Deletes a run's job on the platform, as a third party might.
     pub lose: Option<Staged<RunKey>>,
+    /// Whether the guest of a stopped machine was asked to shut down before its power was cut.
+    pub asked_guest: Option<Observed<Resource>>,
+    /// Whether the platform's firewall admits a connection.
+    pub admits: Option<Observed<Connection>>,
 }
 
 type Outcome = Result<(), String>;
@@ -145,6 +155,15 @@ pub fn run_first<'a>(adapter: &'a dyn Adapter, options: &'a Options) -> BoxFutur
         let disturbances = Disturbances::default();
         pace::run(first_part(adapter, options, &disturbances), &Pace::default()).await
     })
+}
+
+/// Runs only the cases on what a machine's tenant relies on.
+pub fn run_tenant_part<'a>(
+    adapter: &'a dyn Adapter,
+    options: &'a Options,
+    disturbances: &'a Disturbances,
+) -> BoxFuture<'a, Vec<CaseResult>> {
+    Box::pin(async move { pace::run(tenant_part(adapter, options, disturbances), &Pace::default()).await })
 }
 
 /// Runs all cases with the given fault injectors.
@@ -218,6 +237,7 @@ pub fn run_paced<'a>(
             the_same_tag_is_the_same_machine,
             a_machine_is_changed_and_switched,
         ));
+        cases.extend(tenant_part(adapter, options, disturbances));
         cases.extend(cases!(suite(), true, a_released_machine_gives_its_capacity_back));
         cases.extend(cases!(suite(), false, nothing_is_known_of_an_unknown_machine));
         macro_rules! chip_cases {
@@ -268,6 +288,15 @@ fn first_part<'a>(adapter: &'a dyn Adapter, options: &'a Options, disturbances: 
         an_ended_run_is_listed_until_removed,
         nothing_is_known_of_an_unknown_run,
         a_request_without_a_program_is_refused,
+    ))
+}
+
+fn tenant_part<'a>(adapter: &'a dyn Adapter, options: &'a Options, disturbances: &'a Disturbances) -> Vec<Case<'a>> {
+    Vec::from(cases!(
+        Suite::new(adapter, options, disturbances),
+        false,
+        a_stop_asks_the_guest_first,
+        a_machine_admits_only_the_node,
     ))
 }
 

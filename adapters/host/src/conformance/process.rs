@@ -30,8 +30,7 @@ impl Disturbances {
                     }
                 }
             })),
-            quota: None,
-            lose: None,
+            ..Self::default()
         }
     }
 }

@@ -155,6 +155,10 @@ fn judged_as(backend: &str) -> &str {
     if backend == "slurm-ssh" { "slurm" } else { backend }
 }
 
+fn is_optional(backend: &str, case: &str) -> bool {
+    super::jobs::is_optional(backend, case) || super::tenants::is_optional(backend, case)
+}
+
 impl Exceptions {
     /// Parses the list and checks the limit per backend.
     pub fn parse(text: &str) -> Result<Self, ResultsError> {
@@ -197,7 +201,7 @@ pub fn complaints(results: &BackendResults, exceptions: &Exceptions) -> Vec<Stri
         let name = name_of(case);
         match (&case.failure, exceptions.of(backend, case)) {
             (Some(failure), None) => found.push(format!("{backend}: {name} failed: {failure}")),
-            (None, None) if case.not_offered && !super::jobs::is_optional(judged_as(backend), &case.case) => {
+            (None, None) if case.not_offered && !is_optional(judged_as(backend), &case.case) => {
                 found.push(format!("{backend}: {name} is not offered: add an exception with the reason"));
             }
             (None, Some(_)) if !case.not_offered => found.push(format!("{backend}: {name} held: delete its exception")),

@@ -102,9 +102,11 @@ fn ascend_nodes(dev: &Path) -> Vec<u32> {
 
 /// Asks for the health of an Ascend chip, which its listing lacks. A tool that refuses the query reports no fault.
 async fn check_card(npu_smi: &Path, listed: &mut Listed) {
-    let Some((card, chip)) = &listed.card else { return };
+    let Some(query) = ascend::health_query(listed) else { return };
     let began = std::time::Instant::now();
-    listed.problem = match tool::output(npu_smi, &["info", "-t", "health", "-i", card, "-c", chip]).await {
+    let output = tool::output(npu_smi, &query).await;
+
+    listed.problem = match output {
         Ok(text) => ascend::health(&text),
         Err(what) => (began.elapsed() >= tool::TIMEOUT).then(|| Severity::Transient.because(format!("npu-smi {what}"))),
     };

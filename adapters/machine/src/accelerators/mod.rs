@@ -364,7 +364,11 @@ impl Accelerators {
                 }
                 Source::Described(_) => &[("LD_LIBRARY_PATH", described::LIBRARIES)],
             };
-            grant.search_paths = search_paths.iter().map(|(name, dir)| (name.to_string(), dir.to_string())).collect();
+            let adds_system_libraries =
+                grant.driver_files.keys().any(|file| file.starts_with(vendor::SYSTEM_LIBRARIES));
+            let searched =
+                search_paths.iter().filter(|(_, dir)| adds_system_libraries || *dir != vendor::SYSTEM_LIBRARIES);
+            grant.search_paths = searched.map(|(name, dir)| (name.to_string(), dir.to_string())).collect();
             let nodes = grant.nodes.iter().map(|node| if has_own_dev { &node.target } else { &node.source });
             let nodes = nodes.map(|path| path.display().to_string()).collect::<Vec<_>>().join(",");
             grant.variables.insert(NODES_VARIABLE.to_owned(), Some(nodes));

@@ -13,6 +13,8 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunStatus,
 };
+use adapter_contract::isolation::unisolated_note;
+use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Resource, ResourceTag};
 use adapter_contract::ticket::RunnerTicket;
 use async_trait::async_trait;
@@ -166,12 +168,20 @@ impl Adapter for SharedAdapter {
 
     async fn health(&self) -> AdapterHealth {
         self.cloud.take_credential();
-        self.cached_health()
+
+        let mut health = self.cached_health();
+        health.notes.extend(self.cloud.why_unisolated().map(unisolated_note));
+        health
     }
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
         self.cloud.take_credential();
         Ok(self.current_hosts().await?.pools.clone())
+    }
+
+    async fn limits(&self) -> Result<BTreeMap<String, PoolLimits>, AdapterError> {
+        let declare = |why| PoolLimits::of_unisolated(&self.inventory.declared, why);
+        Ok(self.cloud.why_unisolated().map(declare).unwrap_or_default())
     }
 
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {

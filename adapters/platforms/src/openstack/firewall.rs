@@ -82,6 +82,13 @@ fn is_same_rule(one: &Value, other: &Value) -> bool {
 }
 
 impl Cloud {
+    /// Groups that the operator has named are taken to isolate.
+    pub(super) fn why_unisolated(&self) -> Option<&'static str> {
+        let has_default_group = self.config.security_groups.as_ref().is_some_and(Vec::is_empty);
+        (has_default_group && self.config.network != "none")
+            .then_some("`security_groups` is empty, so all servers of the project reach each other")
+    }
+
     /// The names or IDs of a new server's security groups. Creates the plugin's own if necessary.
     pub(super) async fn security_groups(&self, ingress: Ingress) -> Result<Vec<String>, AdapterError> {
         if let Some(groups) = &self.config.security_groups {

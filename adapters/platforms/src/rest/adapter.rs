@@ -14,6 +14,8 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
+use adapter_contract::isolation::unisolated_note;
+use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{
     Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceTag,
 };
@@ -47,6 +49,11 @@ impl RuleSource {
     pub(super) fn stamp(&self) -> (Option<SystemTime>, u64) {
         std::fs::metadata(&self.path).map_or((None, 0), |meta| (meta.modified().ok(), meta.len()))
     }
+}
+
+fn why_unisolated(api: &Api) -> Option<&'static str> {
+    (api.has("provision") && !api.isolates_machines)
+        .then_some("the platform's rule file has `isolates_machines = false`")
 }
 
 /// The adapter for a platform with an HTTP API.
@@ -310,6 +317,7 @@ impl Adapter for RestAdapter {
         }
         notes.extend(self.chips.notes());
         notes.extend(self.classes.notes(&api));
+        notes.extend(why_unisolated(&api).map(unisolated_note));
         // The check runs outside any call, so it uses the credentials from this one.
         self.runs.client.remember(&api);
         let check = self.probe.health(HEALTH_INTERVAL, Arc::clone(&self.runs).check());
@@ -320,6 +328,11 @@ impl Adapter for RestAdapter {
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
         let pools = machines::pools(&self.runs, &self.chips, &self.classes.declared).await;
         pools.map_err(|error| down(error.reason.detail))
+    }
+
+    async fn limits(&self) -> Result<BTreeMap<String, PoolLimits>, AdapterError> {
+        let declare = |why| PoolLimits::of_unisolated(&self.classes.declared, why);
+        Ok(why_unisolated(&self.runs.api()).map(declare).unwrap_or_default())
     }
 
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {

@@ -70,6 +70,7 @@ pub(super) struct Api {
     pub(super) limits: Limits,
     pub(super) firmness: Firmness,
     pub(super) runs_images: bool,
+    pub(super) isolates_machines: bool,
     pub(super) errors: Vec<ErrorRule>,
     verbs: BTreeMap<&'static str, Verb>,
 }
@@ -162,6 +163,7 @@ impl Api {
             limits: http.patience,
             firmness: http.firmness,
             runs_images: http.runs_images,
+            isolates_machines: http.isolates_machines,
             errors,
             verbs,
             rules,

@@ -23,11 +23,19 @@ pub(super) struct HttpText {
     /// Whether the platform runs container images.
     #[serde(default)]
     pub(super) runs_images: bool,
+    /// Whether the machines that `provision` creates admit only the node, and not each other. The contract requires that,
+    /// so the author of a rule file declares the exception, as that of a plugin does.
+    #[serde(default = "yes")]
+    pub(super) isolates_machines: bool,
     /// By verb; see [`VERBS`].
     pub(super) verb: BTreeMap<String, VerbText>,
     /// Rules that classify error responses. The first match wins, and the defaults apply if none matches.
     #[serde(default)]
     pub(super) error: Vec<ErrorText>,
+}
+
+fn yes() -> bool {
+    true
 }
 
 fn estimate() -> Firmness {

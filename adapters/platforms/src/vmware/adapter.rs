@@ -15,6 +15,8 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
+use adapter_contract::isolation::unisolated_note;
+use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Resource, ResourceTag};
 use adapter_contract::sync::lock;
 use adapter_contract::ticket::RunnerTicket;
@@ -31,6 +33,7 @@ use tokio::time::Instant;
 /// A machine that is still not ready this long after its clone started is considered abandoned.
 const ABANDONED_AFTER_MS: u64 = 86_400_000;
 const EVENTS_CAPACITY: usize = 65_536;
+const UNISOLATED: &str = "vSphere lets machines on one network reach each other, and `isolates_machines` is not set";
 
 /// The adapter for one vCenter.
 pub(super) struct VmwareAdapter {
@@ -253,6 +256,7 @@ impl Adapter for VmwareAdapter {
         let AdapterHealth { ready, mut notes } = self.probe.health(interval, self.check());
         notes.extend(self.soap.endpoint.notes.iter().cloned());
         notes.extend(lock(&self.inventory_notes).iter().cloned());
+        notes.extend((!self.config.isolates_machines).then(|| unisolated_note(UNISOLATED)));
         let problems = self.rules.problems();
         notes.extend(problems.iter().map(|problem| format!("{}: {}", problem.path.display(), problem.why)));
         AdapterHealth { ready, notes }
@@ -260,6 +264,13 @@ impl Adapter for VmwareAdapter {
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
         self.discovered_pools().await
+    }
+
+    async fn limits(&self) -> Result<BTreeMap<String, PoolLimits>, AdapterError> {
+        if self.config.isolates_machines {
+            return Ok(BTreeMap::new());
+        }
+        Ok(PoolLimits::of_unisolated(&self.pools, UNISOLATED))
     }
 
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {

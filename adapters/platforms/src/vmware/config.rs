@@ -34,6 +34,9 @@ pub(super) struct Config {
     /// The cluster and template of each class. May be empty only to discover pools.
     #[serde(default)]
     pub(super) classes: Vec<Class>,
+    /// Whether the templates' networks keep machines from reaching each other. A vCenter has no firewall of its own.
+    #[serde(default)]
+    pub(super) isolates_machines: bool,
     /// Timeout for one request, in ms. Default 5,000.
     #[serde(default = "request_ms")]
     pub(super) request_ms: u64,
@@ -201,6 +204,7 @@ pub(super) fn schema() -> serde_json::Value {
             "run_dir": { "type": "string", "default": run_dir(), "description": "Parent of a run's folder in the guest. Should be on a disk." },
             "chip_names": chip_names,
             "classes": { "type": "array", "items": class },
+            "isolates_machines": { "type": "boolean", "default": false, "description": "The templates' networks keep machines from reaching each other, by an isolated private VLAN or a distributed firewall. Otherwise other regions get no machines, and their tasks run only if they accept that." },
             "request_ms": ms(5_000), "verb_ms": ms(9_000), "poll_ms": ms(2_000),
             "answer_bytes_max": { "type": "integer", "minimum": 1024, "default": 33_554_432 },
             "rules_dir": { "type": "string", "description": "Directory of rule files that replace the built-in rules. Reloaded on change." }

@@ -126,10 +126,10 @@ impl TryFrom<proto::Checkpoint> for CheckpointFound {
 
 impl From<PoolLimits> for proto::PoolLimits {
     fn from(limits: PoolLimits) -> Self {
-        let PoolLimits { runtime_ms_max, ranks_max, needs_command, chip_amounts, .. } = limits;
+        let PoolLimits { runtime_ms_max, ranks_max, needs_command, chip_amounts, unisolated, .. } = limits;
         let chip_amounts =
             chip_amounts.into_iter().map(|(class, milli)| (class, proto::ChipAmounts { milli: Vec::from_iter(milli) }));
-        Self { runtime_ms_max, ranks_max, needs_command, chip_amounts: chip_amounts.collect() }
+        Self { runtime_ms_max, ranks_max, needs_command, chip_amounts: chip_amounts.collect(), unisolated }
     }
 }
 
@@ -139,6 +139,7 @@ impl From<proto::PoolLimits> for PoolLimits {
             runtime_ms_max: wire.runtime_ms_max,
             ranks_max: wire.ranks_max,
             needs_command: wire.needs_command,
+            unisolated: wire.unisolated,
             chip_amounts: wire
                 .chip_amounts
                 .into_iter()
@@ -159,6 +160,7 @@ mod tests {
         let mut limits = PoolLimits::default();
         (limits.runtime_ms_max, limits.ranks_max, limits.needs_command) = (Some(1), Some(2), true);
         limits.allow_chips("mig", 143, 7);
+        limits.unisolated = Some("no firewall".to_owned());
         assert_eq!(PoolLimits::from(proto::PoolLimits::from(limits.clone())), limits);
     }
 

@@ -20,6 +20,8 @@ pub struct Machine {
     phase: &'static str,
     amount: Amount,
     node: usize,
+    /// Whether its guest was asked to shut down, which `poweroff` does not do.
+    pub was_shut_down: bool,
 }
 
 #[derive(Default)]
@@ -111,7 +113,7 @@ impl State {
                 // Tags are not deduplicated: two requests create two machines.
                 let id = format!("m-{:06}", self.next);
                 self.next += 1;
-                let machine = Machine { asked, phase: "ACTIVE", amount: need, node };
+                let machine = Machine { asked, phase: "ACTIVE", amount: need, node, was_shut_down: false };
                 let view = machine.view(&id);
                 land.machines.insert(id, machine);
                 Answer::json(201, &view)
@@ -135,7 +137,10 @@ impl State {
                     ("POST", ["power"]) => match (request.json()["action"].as_str().unwrap_or(""), machine.phase) {
                         (_, "TERMINATED") => return none(),
                         ("start", "STOPPED") | ("restart", _) => machine.phase = "ACTIVE",
-                        ("stop", "ACTIVE") => machine.phase = "STOPPED",
+                        (action @ ("stop" | "poweroff"), "ACTIVE") => {
+                            machine.phase = "STOPPED";
+                            machine.was_shut_down = action == "stop";
+                        }
                         _ => return Answer::problem(409, "ALREADY_SO", "it is so already"),
                     },
                     ("DELETE", []) => machine.phase = "TERMINATED",

@@ -42,6 +42,9 @@ pub struct TaskNeeds {
     /// The unique ids of the only chips that it may get, if it is confined. Empty for any chips of `host`.
     #[serde(skip_serializing_if = "is_default")]
     pub confined_chips: Option<Vec<String>>,
+    /// Whether `placement.accept_unisolated` names any region. A provider looks for its own name before the start.
+    #[serde(skip_serializing_if = "is_default")]
+    pub accepts_unisolated: bool,
 }
 
 impl TaskNeeds {
@@ -59,6 +62,7 @@ impl TaskNeeds {
             has_fixed_site: has_fixed_site(task),
             host: host_of(task),
             confined_chips: Confinement::of(task).map(|confinement| confinement.chips),
+            accepts_unisolated: !task.placement.accept_unisolated.is_empty(),
         }
     }
 

@@ -72,6 +72,9 @@ pub struct AskDetails {
     /// The service and version of which the task is a replica.
     #[serde(skip_serializing_if = "is_default")]
     pub group: Option<ReplicaGroup>,
+    /// Whether the task accepts a pool that cannot isolate it, in some region.
+    #[serde(skip_serializing_if = "is_default")]
+    pub accepts_unisolated: bool,
     /// Whose task it is.
     #[serde(skip_serializing_if = "is_default")]
     pub guest: Option<Guest>,
@@ -96,6 +99,7 @@ pub(super) fn ask_message(
         ask.details.host = profile.needs.host;
         ask.details.chips = profile.needs.confined_chips.clone().unwrap_or_default();
         ask.details.group = profile.kind.replica_group();
+        ask.details.accepts_unisolated = profile.needs.accepts_unisolated;
         ask.details.guest = profile.guest;
     }
     Message::Ask(Box::new(ask))

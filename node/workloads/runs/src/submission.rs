@@ -5,7 +5,7 @@ use crate::judging::Judging;
 use crate::{delivery, folders, report, shared, stage};
 use adapter_contract::chunks::CHUNKS_VARIABLE;
 use adapter_contract::contract::{Adapter, AdapterError, RunKey, RunRequest, RunStatus};
-use adapter_contract::isolation::GuestIsolation;
+use adapter_contract::isolation::{GuestIsolation, not_isolated};
 use adapter_contract::job::RunOptions;
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::ArtifactStore;
@@ -58,11 +58,28 @@ impl Submission {
         }
 
         // Submit is idempotent by key, so retrying is safe.
-        let mut submitted = with_retries(|| adapter.submit_job(request.clone(), options.clone())).await;
+        let mut submitted = with_retries(|| async {
+            check_isolation(adapter.as_ref(), &request.pool, options.guest).await?;
+            adapter.submit_job(request.clone(), options.clone()).await
+        })
+        .await;
         if let Err(error) = &mut submitted {
             error.reason = judging.conclude(Some(error.reason.clone())).await.unwrap_or(error.reason.clone());
         }
         submitted
+    }
+}
+
+/// Refuses a guest on a platform that cannot keep its machines apart. The negotiator has declined most of those, but it
+/// does not know which regions a task accepts, and gets a pool's limits only some time after a start.
+async fn check_isolation(adapter: &dyn Adapter, pool: &str, guest: Option<GuestIsolation>) -> Result<(), AdapterError> {
+    if !guest.is_some_and(|guest| guest.is_required) || !adapter.capabilities().provisions {
+        return Ok(());
+    }
+
+    match adapter.limits().await?.remove(pool).and_then(|limits| limits.unisolated) {
+        Some(cause) => Err(AdapterError { retryable: false, reason: not_isolated(&cause) }),
+        None => Ok(()),
     }
 }
 

@@ -66,7 +66,7 @@ struct LastRefresh {
 pub(super) struct Inventory {
     cloud: Arc<Cloud>,
     chips: Arc<Chips>,
-    declared: Vec<PoolSpec>,
+    pub(super) declared: Vec<PoolSpec>,
     last: Mutex<LastRefresh>,
     sources: tokio::sync::Mutex<Sources>,
 }

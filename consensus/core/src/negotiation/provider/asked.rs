@@ -47,6 +47,7 @@ fn details_of(ask: &mut Ask) -> AskDetails {
         host: profile.needs.host,
         chips: profile.needs.confined_chips.clone().unwrap_or_default(),
         group: profile.kind.replica_group(),
+        accepts_unisolated: profile.needs.accepts_unisolated,
         profile: Some(profile),
         ..details
     }
@@ -158,7 +159,8 @@ impl Provider {
             return;
         }
         let guest = Guest::of_ask(from, &details);
-        let AskDetails { min_release, queue: terms, profile, needs, host, chips, group, .. } = details;
+        let AskDetails { min_release, queue: terms, profile, needs, host, chips, group, accepts_unisolated, .. } =
+            details;
         if let Err(refusal) = check_release(min_release).and_then(|()| self.check_guest(guest)) {
             self.end_keeping(ask.task);
             self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (Vec::new(), None), out);
@@ -181,6 +183,7 @@ impl Provider {
             at: now.wall,
             entry_points: if self.needs_commands() { EntryPoints::asked(&ask, needs) } else { EntryPoints::NONE },
             can_continue: JobFeatures(needs.features).contains(JobFeatures::CHECKPOINTS),
+            accepts_unisolated,
             claim: self
                 .claim(now, from, ask.task, &ask.need, terms.as_ref())
                 .on_host(host)
@@ -360,6 +363,7 @@ impl Provider {
             at: now.wall,
             entry_points: EntryPoints::of(&award.need, &award.document),
             can_continue,
+            accepts_unisolated: profile.needs.accepts_unisolated,
             claim: self
                 .claim(now, from, award.task, &award.need, None)
                 .on_host(profile.needs.host)

@@ -59,6 +59,8 @@ pub(super) struct FitRequest<'a> {
     pub entry_points: EntryPoints,
     /// Whether the task can continue from a checkpoint after a pool's time limit.
     pub can_continue: bool,
+    /// Whether the task accepts a pool that cannot isolate it, in some region.
+    pub accepts_unisolated: bool,
     pub claim: Claim,
 }
 

@@ -9,7 +9,7 @@ use crate::negotiation::start_failure::over_limit;
 use crate::negotiation::target::Target;
 use bytes::Bytes;
 use consensus_base::time::Now;
-use cpi::ids::TaskId;
+use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
 use cpi::units::DurationText;
@@ -35,6 +35,8 @@ pub struct PlatformLimits {
     pub needs_command: bool,
     /// By class, the amounts of chips that a run can have on one server, in thousandths. Other classes have any amount.
     pub chip_amounts: BTreeMap<String, BTreeSet<u64>>,
+    /// Why the pool cannot isolate other regions' tasks and machines, if it cannot and the region requires that.
+    pub unisolated: Option<String>,
 }
 
 impl PlatformLimits {
@@ -64,6 +66,11 @@ impl Provider {
         self.restrictions.limits.values().any(|limits| limits.needs_command)
     }
 
+    /// Why `pool` cannot isolate the tasks and machines of `buyer`. The region's own need no isolation.
+    pub fn why_unisolated(&self, pool: &str, buyer: MemberId) -> Option<&str> {
+        self.restrictions.limits.get(pool)?.unisolated.as_deref().filter(|_| buyer != self.me)
+    }
+
     /// Checks a target against its pool's limits and the task's recent start failures. `each` is per rank.
     pub(super) fn check_platform(
         &self,
@@ -86,6 +93,10 @@ impl Provider {
             }
             if limits.needs_command && wanted.entry_points.contains(target.variant) {
                 return refuse("a task needs a command, because the pool cannot start an image's entry point");
+            }
+            if let Some(why) = self.why_unisolated(pool, wanted.from).filter(|_| !wanted.accepts_unisolated) {
+                let advice = "To run there anyway, name its region in `placement.accept_unisolated`";
+                return refuse(&format!("it cannot isolate another region's task: {why}. {advice}"));
             }
             if let Some(why) = limits.refuses_chips(&target.class, each.chip_milli) {
                 return refuse(&why);

@@ -47,7 +47,7 @@ fn submit(net: &mut Net, spec: &TaskSpec) -> Option<(usize, String)> {
 }
 
 /// Each kind of limit, with a task that exceeds it and a text of the refusal.
-fn cases() -> [(PlatformLimits, TaskSpec, &'static str); 3] {
+fn cases() -> [(PlatformLimits, TaskSpec, &'static str); 4] {
     let none = PlatformLimits::default;
     let entry_point = TaskSpec { command: Vec::new(), image: Some("busybox".to_owned()), ..task() };
     [
@@ -58,7 +58,24 @@ fn cases() -> [(PlatformLimits, TaskSpec, &'static str); 3] {
             "at most 1, but the task has 2",
         ),
         (PlatformLimits { needs_command: true, ..none() }, entry_point, "needs a command"),
+        (unisolated(), task(), "cannot isolate another region's task: no firewall"),
     ]
+}
+
+fn unisolated() -> PlatformLimits {
+    PlatformLimits { unisolated: Some("no firewall".to_owned()), ..PlatformLimits::default() }
+}
+
+#[test]
+fn a_pool_that_cannot_isolate_takes_a_guest_that_accepts_that() {
+    for commit_if in [false, true] {
+        let mut net = net(1, &["p"], commit_if);
+        limit(&mut net, 1, unisolated());
+
+        let mut spec = task();
+        spec.placement.accept_unisolated = vec!["dalian".parse().unwrap()];
+        assert_eq!(submit(&mut net, &spec), Some((1, "p".to_owned())));
+    }
 }
 
 #[test]
@@ -85,7 +102,11 @@ fn a_task_at_the_limits_is_accepted() {
     let mut net = net(1, &["p"], false);
     let (runtime_ms_max, ranks_max) = (Some(3_600_000), Some(1));
     let chip_amounts = [("s".to_owned(), [1000].into())].into();
-    limit(&mut net, 1, PlatformLimits { runtime_ms_max, ranks_max, needs_command: true, chip_amounts });
+    limit(
+        &mut net,
+        1,
+        PlatformLimits { runtime_ms_max, ranks_max, needs_command: true, chip_amounts, unisolated: None },
+    );
     assert!(submit(&mut net, &TaskSpec { image: Some("busybox".to_owned()), ..task() }).is_some());
 }
 

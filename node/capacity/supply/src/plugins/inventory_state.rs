@@ -101,11 +101,17 @@ impl InventoryState {
     }
 
     /// The limits that the pools' plugins reported.
-    pub(super) fn platform_limits(&self, declared: &[PoolSpec]) -> BTreeMap<String, PlatformLimits> {
+    pub(super) fn platform_limits(
+        &self,
+        declared: &[PoolSpec],
+        require_isolation: bool,
+    ) -> BTreeMap<String, PlatformLimits> {
         let of = |pool: &PoolSpec| {
-            let PoolLimits { runtime_ms_max, ranks_max, needs_command, chip_amounts, .. } =
+            let PoolLimits { runtime_ms_max, ranks_max, needs_command, chip_amounts, unisolated, .. } =
                 self.limits.get(&pool.backend)?.get(&pool.name)?.clone();
-            Some((pool.name.clone(), PlatformLimits { runtime_ms_max, ranks_max, needs_command, chip_amounts }))
+            let unisolated = unisolated.filter(|_| require_isolation);
+            let limits = PlatformLimits { runtime_ms_max, ranks_max, needs_command, chip_amounts, unisolated };
+            Some((pool.name.clone(), limits))
         };
         declared.iter().filter_map(of).collect()
     }

@@ -103,6 +103,11 @@ impl<'a> Candidate<'a> {
             return Err(Reason::new(ReasonCode::PolicyRefused, detail));
         }
 
+        if let Some(why) = provider.why_unisolated(pool, self.buyer) {
+            let detail = format!("pool {pool} cannot isolate another region's machine: {why}");
+            return Err(Reason::new(ReasonCode::PolicyRefused, detail));
+        }
+
         provider.check_machine(self.buyer, self.names(), &size, now())?;
         provider.check_machine_priced(self.buyer, pool, &size, now())?;
         self.check_room(&size)?;
