@@ -378,6 +378,10 @@ trial-slurm-ssh: build ## Slurm through an ordinary account: conformance, ten mi
 	@$(MAKE) backends BACKENDS=slurm-ssh
 	python3 -B tests/marathon/run_slurm_ssh.py --programs $(BIN) $(CASES)
 
+.PHONY: trial-slurm-centres
+trial-slurm-centres: build ## a task, a gang and a volume's deletion under the rules of five real Slurm centres (needs root)
+	python3 -B tests/marathon/run_slurm_centres.py --programs $(BIN) $(CENTRES)
+
 .PHONY: trial-libraries
 trial-libraries: build $(LIBRARIES_ENV)/bin/snakemake ## kill Transformers, Orbax, Optuna and Snakemake, and share a folder, on workers and on Slurm (needs root and micromamba; docs/internals/trials.md)
 	@scripts/setup.sh test

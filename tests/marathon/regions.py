@@ -58,10 +58,13 @@ class Federation:
         self.provider = Region("dalian", program, folder, port + 2)
         self.custodian = Region("jinhua", program, folder, port + 4)
 
-    def start(self) -> None:
+    def start_two(self) -> None:
         """Writes the invitations into the current folder."""
         self.origin.set_up("--found", "--name", self.origin.name)
         self.join(self.provider)
+
+    def start(self) -> None:
+        self.start_two()
 
         with ThreadPoolExecutor() as threads:
             joining = threads.submit(self.join, self.custodian)

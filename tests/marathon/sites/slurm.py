@@ -29,6 +29,10 @@ class Slurm(Site):
         self.state = folder / "slurm"
 
     def start(self) -> None:
+        self.start_cluster()
+        self.add_adapter()
+
+    def start_cluster(self) -> None:
         if not shutil.which("slurmctld"):
             raise Failure("Slurm is missing: install munge and slurm-wlm")
 
@@ -52,7 +56,6 @@ class Slurm(Site):
         scratch.chmod(0o1777)
         if self.shared:
             shutil.chown(self.shared, self.user)
-        self.add_adapter()
 
     def add_adapter(self) -> None:
         settings = ["--pool", "train", "--set", f"run_dir={self.folder}/scratch"]
@@ -79,12 +82,20 @@ class Slurm(Site):
 
         config = self.state / "slurm.conf"
         template = Path(__file__).with_suffix(".conf").read_text()
-        config.write_text(template.format(folder=self.state, servers=len(self.machines)) + self.token_settings())
+        text = template.format(folder=self.state, servers=len(self.machines)) + self.token_settings()
+        config.write_text(self.adapt_config(text))
         os.environ["SLURM_CONF"] = str(config)
 
         files = [f"--{kind}-file={self.state}/munge.{kind}" for kind in ("key", "pid", "seed", "log")]
         run("munged", "--force", f"--socket={self.state}/munge.socket", *files)
+        self.start_accounting()
         spawn(self.folder / "slurmctld.log", "slurmctld", "-D", "-c")
+
+    def adapt_config(self, text: str) -> str:
+        return text
+
+    def start_accounting(self) -> None:
+        """The marathon's cluster has none."""
 
     def token_settings(self) -> str:
         return f"AuthAltTypes=auth/jwt\nAuthAltParameters=jwt_key={self.state}/jwt.key\n"
@@ -101,7 +112,7 @@ class Slurm(Site):
 
     def boot(self, host: str) -> None:
         def is_in_service() -> bool:
-            state = run("sinfo", "--noheader", "--partition=train", f"--nodes={host}", "--format=%t").strip()
+            state = run("sinfo", "--noheader", "--Node", f"--nodes={host}", "--format=%t").partition("\n")[0]
             if state.startswith(("down", "drain", "drng")):
                 self.set_state(host, "resume")
             return state in ("idle", "alloc", "mix")

@@ -37,10 +37,10 @@ class SlurmSsh(Slurm):
     def prepare(cls) -> None:
         sshd_root()
 
-    def start(self) -> None:
+    def start_cluster(self) -> None:
         self.create_keys()
         self.create_accounts()
-        super().start()
+        super().start_cluster()
 
     def stop(self) -> None:
         if self.login:

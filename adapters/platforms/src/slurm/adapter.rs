@@ -21,7 +21,7 @@ use super::profile::{JobSize, Profile, Profiles};
 use super::script::Script;
 use super::shared::{self, SharedRun};
 use super::site::{JobOptions, Site};
-use super::submission::{JobSpec, PATH, chip_of};
+use super::submission::{JobSpec, PATH, check_limits, chip_of};
 use super::table::is_live;
 use super::timing::{JobTime, grace_ms, has_checkpoint};
 use super::transport::Reply;
@@ -165,6 +165,7 @@ impl SlurmAdapter {
         self.repeat(|this| async move {
             // Many sites do not let users read these limits. Slurm then reports them as pending reasons.
             let _ = this.nodes.refresh_accounting().await;
+            this.measure_profiles().await;
             ACCOUNTING_INTERVAL.max(this.accounts.main.poll_interval_min() * 40)
         });
         self.repeat(|this| async move {
@@ -193,7 +194,7 @@ impl SlurmAdapter {
         }
     }
 
-    /// Measures the pools' profiles, so that the health shows a pool that refuses jobs before a task finds out.
+    /// Measures the profiles that are missing, so that the health and the limits are right before a task finds out.
     async fn measure_profiles(&self) {
         if !self.accounts.main.has_dry_run() {
             return;
@@ -206,7 +207,9 @@ impl SlurmAdapter {
             wanted.extend(cluster.pools.iter().map(|pool| (&pool.name, self.site.options(&pool.name, origin))));
         }
         for (pool, options) in wanted.into_iter().take(PROFILES_AT_START_MAX) {
-            self.profiles.measure(pool, &options, began).await;
+            if !self.profiles.is_measured(pool, &options) {
+                self.profiles.measure(pool, &options, began).await;
+            }
         }
     }
 
@@ -217,11 +220,36 @@ impl SlurmAdapter {
 
     /// The loosest limits that any origin's jobs have in a pool, or in one of its classes.
     fn loosest_limits(&self, cluster: &Cluster, pool: &str, class: Option<&str>) -> JobLimits {
-        let limits = self.origins().into_iter().map(|origin| {
+        let mut all = Vec::new();
+        for origin in self.origins() {
             let options = self.site.options(pool, origin);
-            self.nodes.job_limits(cluster, pool, class, &options.with_account_of(&self.profiles.of(pool, &options)))
-        });
+            let profile = self.profiles.of(pool, &options);
+            let usual = options.with_profile(&profile);
+            all.extend(profile.longer_qos.iter().map(|qos| usual.with_qos(qos)));
+            all.push(usual);
+        }
+
+        let limits = all.iter().map(|options| self.nodes.job_limits(cluster, pool, class, options));
         limits.reduce(JobLimits::looser).unwrap_or_default()
+    }
+
+    /// The options of a run's job. While its QOS is too short, it takes the next longer one that admits its size.
+    fn job_options(&self, cluster: &Cluster, request: &RunRequest, profile: &Profile) -> JobOptions {
+        let (pool, class) = (request.pool.as_str(), request.class.as_str());
+        let limits = |options: &JobOptions| self.nodes.job_limits(cluster, pool, Some(class), options);
+
+        let mut options = self.options_of(request).with_profile(profile);
+        for qos in &profile.longer_qos {
+            let is_too_short =
+                limits(&options).minutes.is_some_and(|limit| request.max_runtime_ms.div_ceil(60_000) > limit);
+            let longer = options.with_qos(qos);
+            if is_too_short
+                && check_limits(limits(&longer), cluster, (pool, class), &request.need, request.ranks).is_ok()
+            {
+                options = longer;
+            }
+        }
+        options
     }
 
     /// The configured `srun`, or else the login node's if a job's `PATH` would lack it.
@@ -279,9 +307,9 @@ impl SlurmAdapter {
         }
         let cluster = self.nodes.newest(self.poll() * 5).await?;
         let api = self.accounts.main.version().await?;
-        let options = self.options_of(request).with_account_of(profile);
         let need = profile.request_for(&request.need, &cluster, &request.pool, &request.class);
         let request = &RunRequest { need, ..request.clone() };
+        let options = self.job_options(&cluster, request, profile);
 
         let age = if has_checkpoint(request) { Duration::ZERO } else { self.poll() * 2 };
         self.nodes.refresh_reservations(age).await;
@@ -626,11 +654,11 @@ impl Adapter for SlurmAdapter {
         let profile = self.profiles.of(&request.pool, &options);
         let need = profile.request_for(&request.need, &cluster, &request.pool, &request.class);
         let size = JobSize { class: request.class.clone(), need };
-        let limits =
-            self.nodes.job_limits(&cluster, &request.pool, Some(&size.class), &options.with_account_of(&profile));
+        let limits = self.nodes.job_limits(&cluster, &request.pool, Some(&size.class), &options.with_profile(&profile));
         let job = JobSpec {
             tag: &name,
             program: vec!["/bin/sleep".to_owned(), seconds],
+            ranks: 1,
             ..JobSpec::housekeeping(&request.pool, &size, request.ttl_ms, &options, &profile, limits)
         };
         let source = job.source(&self.config, &cluster, self.accounts.main.version().await?)?;

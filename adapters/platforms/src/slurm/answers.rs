@@ -275,6 +275,10 @@ pub(super) struct Partition {
     /// Holds the limits in newer releases.
     #[serde(default)]
     maximums: Value,
+    #[serde(default, alias = "min nodes per job")]
+    minimum_nodes_per_job: Value,
+    #[serde(default)]
+    minimums: Value,
     #[serde(default)]
     qos: Value,
 }
@@ -294,8 +298,19 @@ impl Partition {
             max_time_limit: minutes_max.into(),
             maximum_nodes_per_job: nodes_max.into(),
             maximums: Value::Null,
+            minimum_nodes_per_job: Value::Null,
+            minimums: Value::Null,
             qos: qos.into(),
         }
+    }
+
+    pub fn with_nodes_min(self, nodes: Option<i64>) -> Self {
+        Self { minimum_nodes_per_job: nodes.into(), ..self }
+    }
+
+    /// `MinNodes`.
+    pub fn nodes_min(&self) -> Option<u64> {
+        limit(&self.minimum_nodes_per_job).or_else(|| limit(&self.minimums["nodes"]))
     }
 
     /// `MaxTime`.

@@ -7,6 +7,7 @@ use super::gres::Gres;
 use super::site::JobOptions;
 use serde::Deserialize;
 use serde_json::Value;
+use std::cmp::Reverse;
 
 /// The limits of one job, over all its nodes. `None` is unlimited or unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -18,6 +19,7 @@ pub(super) struct JobLimits {
     /// Of its class's GRES.
     pub devices: Option<u64>,
     pub devices_min: Option<u64>,
+    pub nodes_min: Option<u64>,
 }
 
 /// The limits of a QOS or an association: per job, per user, per account, and for all its jobs together. Each is resolved
@@ -31,6 +33,8 @@ pub(super) struct Qos {
     flags: Vec<String>,
     #[serde(default)]
     limits: Value,
+    #[serde(default)]
+    usage_factor: Value,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -88,7 +92,7 @@ impl JobLimits {
         Self { minutes, ..Self::default() }
     }
 
-    /// Combines the upper limits with `upper`, and the lower one with `lower`.
+    /// Combines the upper limits with `upper`, and the lower ones with `lower`.
     fn merge<F>(self, other: Self, upper: F, lower: fn(Option<u64>, Option<u64>) -> Option<u64>) -> Self
     where
         F: Fn(Option<u64>, Option<u64>) -> Option<u64>,
@@ -100,6 +104,7 @@ impl JobLimits {
             memory_mib: upper(self.memory_mib, other.memory_mib),
             devices: upper(self.devices, other.devices),
             devices_min: lower(self.devices_min, other.devices_min),
+            nodes_min: lower(self.nodes_min, other.nodes_min),
         }
     }
 
@@ -121,9 +126,17 @@ impl JobLimits {
 impl Qos {
     fn limits(&self, gres: Option<&Gres>) -> ScopedLimits {
         let mut limits = scoped_limits(&self.limits["max"]["tres"], gres);
+        let least = &self.limits["min"]["tres"]["per"]["job"];
         limits[0].minutes = limit(&self.limits["max"]["wall_clock"]["per"]["job"]);
-        limits[0].devices_min = devices_in(&self.limits["min"]["tres"]["per"]["job"], gres).into_iter().max();
+        limits[0].devices_min = devices_in(least, gres).into_iter().max();
+        limits[0].nodes_min = count_in(least, "node", "");
         limits
+    }
+
+    /// What the site charges for a job, in thousandths of its usual rate.
+    fn charge_milli(&self) -> u64 {
+        let factor = self.usage_factor.as_f64().or_else(|| self.usage_factor["number"].as_f64());
+        factor.map_or(1000, |factor| (factor * 1000.0).round() as u64)
     }
 }
 
@@ -156,6 +169,41 @@ impl Accounting {
         all.into_iter().map(|one| one.account.as_str()).collect()
     }
 
+    /// The associations of `account`, or of the default one.
+    fn associations_of(&self, account: Option<&str>) -> Vec<&Association> {
+        let has_account = |one: &&Association| match account {
+            Some(account) => one.account.eq_ignore_ascii_case(account),
+            None => one.is_default(),
+        };
+        self.associations.iter().filter(has_account).collect()
+    }
+
+    fn allowed_qos(&self, account: Option<&str>) -> Vec<&Qos> {
+        let associations = self.associations_of(account);
+        self.qos.iter().filter(|qos| associations.iter().any(|one| one.qos.contains(&qos.name))).collect()
+    }
+
+    /// The QOS that `account` may use, the most ordinary one first. Those with short limits are usually for tests.
+    pub fn ordinary_qos(&self, account: Option<&str>) -> Vec<&str> {
+        let mut all = self.allowed_qos(account);
+        all.sort_by_key(|qos| {
+            let is_ordinary = ["normal", "standard"].iter().any(|word| qos.name.contains(word));
+            (qos.charge_milli() != 1000, !is_ordinary, Reverse(qos.limits(None)[0].minutes.unwrap_or(u64::MAX)))
+        });
+        all.into_iter().map(|qos| qos.name.as_str()).collect()
+    }
+
+    /// The QOS that are charged like the one of a job with `options`. A cheaper one can usually be preempted.
+    pub fn equally_charged_qos(&self, options: &JobOptions) -> Vec<&str> {
+        let account = options.account.as_deref();
+        let default = self.associations_of(account).first().copied().map(Association::default_qos);
+        let name = options.qos.as_deref().or(default);
+        let Some(own) = self.qos.iter().find(|qos| Some(qos.name.as_str()) == name) else { return Vec::new() };
+
+        let equal = self.allowed_qos(account).into_iter().filter(|qos| qos.charge_milli() == own.charge_milli());
+        equal.map(|qos| qos.name.as_str()).collect()
+    }
+
     /// The limits of a job with these options, on nodes that have `gres`. `partition` is `None` if Slurm hides it.
     pub fn job_limits(
         &self,
@@ -164,14 +212,11 @@ impl Accounting {
         options: &JobOptions,
         gres: Option<&Gres>,
     ) -> JobLimits {
-        let has_account = |one: &&Association| match &options.account {
-            Some(account) => one.account.eq_ignore_ascii_case(account),
-            None => one.is_default(),
-        };
+        let associations = self.associations_of(options.account.as_deref());
         let of_partition = |name: &str| {
             // The associations are the main account's.
-            let own = self.associations.iter().filter(|_| options.user.is_none());
-            let matching = own.filter(has_account).filter(|one| one.partition == name);
+            let own = associations.iter().copied().filter(|_| options.user.is_none());
+            let matching = own.filter(|one| one.partition == name);
             // One slurmdbd may serve several clusters, and old releases do not say which one this is.
             matching.map(|one| self.combine(partition, Some(one), options, gres)).reduce(JobLimits::looser)
         };
@@ -203,6 +248,7 @@ impl Accounting {
         scopes.into_iter().fold(JobLimits::default(), JobLimits::tighter).tighter(JobLimits {
             minutes: partition.and_then(Partition::minutes_max).filter(|_| !has_flag("PARTITION_TIME_LIMIT")),
             nodes: partition.and_then(Partition::nodes_max).filter(|_| !has_flag("PARTITION_MAXIMUM_NODE")),
+            nodes_min: partition.and_then(Partition::nodes_min).filter(|_| !has_flag("PARTITION_MINIMUM_NODE")),
             ..JobLimits::default()
         })
     }

@@ -1,4 +1,4 @@
-//! The form in which a site accepts jobs: how they ask for memory, which account they name, and how small they may be.
+//! The form in which a site accepts jobs: how they ask for memory, which account and QOS they name, and how small they may be.
 //!
 //! A site's rules are code in its controller, so they can only be measured. Trial jobs come from the same builder as real
 //! ones, and never start. They are small, so that a refusal for a task's size is not mistaken for one of its form.
@@ -7,6 +7,7 @@ use super::accounts::Accounts;
 use super::classes::Cluster;
 use super::config::SlurmConfig;
 use super::convert::Converter;
+use super::limits::Accounting;
 use super::nodes::Nodes;
 use super::site::JobOptions;
 use super::submission::JobSpec;
@@ -26,6 +27,9 @@ const TRIAL_MS: u64 = 600_000;
 const TINY: Quantity = Quantity { cpu_milli: 1000, memory_bytes: 256 << 20, storage_bytes: 0, chip_milli: 0 };
 /// Each trial is a request to Slurm's controller.
 const ACCOUNTS_TRIED_MAX: usize = 4;
+const QOS_TRIED_MAX: usize = 6;
+/// The most refusals with different texts that the operator is shown.
+const REFUSALS_SHOWN_MAX: usize = 3;
 /// The pause after a measurement in which the site refused every trial.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 const CLUSTER_AGE_MAX: Duration = Duration::from_secs(60);
@@ -35,7 +39,10 @@ const CLUSTER_AGE_MAX: Duration = Duration::from_secs(60);
 pub(super) enum MemoryForm {
     #[default]
     PerNode,
-    PerCore,
+    PerCore {
+        /// The most that a core may have, if there is a known limit.
+        max_mib: Option<u64>,
+    },
     /// It does not, because the site assigns memory itself.
     Assigned {
         /// What each core brings, if that is known.
@@ -56,6 +63,10 @@ pub(super) struct Profile {
     pub memory: MemoryForm,
     /// The account to name, if none is configured and Slurm accepts no job without one.
     pub account: Option<String>,
+    /// The same for the QOS.
+    pub qos: Option<String>,
+    /// If no QOS is configured: those for jobs that are too long for the usual one, the shortest first.
+    pub longer_qos: Vec<String>,
     /// The smallest job that Slurm accepts, if it refuses a smaller one.
     pub smallest: Option<JobSize>,
 }
@@ -68,7 +79,11 @@ impl Profile {
 
     /// What a job asks for in order to have `need`. If memory comes with cores, it takes as many as its memory needs.
     pub fn request_for(&self, need: &Quantity, cluster: &Cluster, pool: &str, class: &str) -> Quantity {
-        let MemoryForm::Assigned { per_core_mib: Some(mib @ 1..) } = self.memory else { return *need };
+        let (MemoryForm::Assigned { per_core_mib: Some(mib @ 1..) } | MemoryForm::PerCore { max_mib: Some(mib @ 1..) }) =
+            self.memory
+        else {
+            return *need;
+        };
 
         let servers = cluster.servers.values().filter(|server| server.pool == pool && server.class == class);
         let cpu_milli_max = servers.map(|server| server.total.cpu_milli).max().unwrap_or(0);
@@ -99,12 +114,35 @@ fn sizes(cluster: &Cluster, pool: &str) -> Vec<JobSize> {
     sizes
 }
 
+/// Adds the text of a later trial's refusal. The first may be about a form that the site forbids, and hide the real cause.
+fn add_refusal(first: &mut AdapterError, later: &AdapterError) {
+    const SEPARATOR: &str = "; in another form: ";
+
+    let detail = &mut first.reason.detail;
+    for text in later.reason.detail.split(SEPARATOR) {
+        if !detail.contains(text) && detail.split(SEPARATOR).count() < REFUSALS_SHOWN_MAX {
+            detail.push_str(SEPARATOR);
+            detail.push_str(text);
+        }
+    }
+}
+
+/// What one measurement is about.
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    cluster: &'a Cluster,
+    pool: &'a str,
+    options: &'a JobOptions,
+    /// That of the jobs' user.
+    accounting: &'a Accounting,
+}
+
 #[derive(Clone)]
 struct Measurement {
     /// The last one under which a trial was accepted.
     profile: Profile,
     began: Instant,
-    /// Slurm's response to the first trial, if it refused all.
+    /// Slurm's responses to the first trials, if it refused all.
     refusal: Option<String>,
 }
 
@@ -126,6 +164,10 @@ impl Profiles {
 
     fn last(&self, pool: &str, options: &JobOptions) -> Option<Measurement> {
         lock(&self.measured).get(&(pool.to_owned(), options.clone())).cloned()
+    }
+
+    pub fn is_measured(&self, pool: &str, options: &JobOptions) -> bool {
+        self.last(pool, options).is_some()
     }
 
     /// The current profile, without a request to Slurm.
@@ -173,64 +215,134 @@ impl Profiles {
         lock(&self.measured).insert((pool, options), measurement);
     }
 
-    /// The first profile under which Slurm accepts a trial, or its refusal of the first trial.
+    /// The first profile under which Slurm accepts a trial, or its refusal of the first trials.
     async fn search(&self, pool: &str, options: &JobOptions, is_first: bool) -> Reply<Profile> {
         let cluster = self.nodes.newest(CLUSTER_AGE_MAX).await?;
-        let refusal = match self.search_forms(&cluster, pool, options, None).await? {
+        let accounting = self.accounts.of(options.user.as_deref()).accounting().await.unwrap_or_default();
+        let target = Target { cluster: &cluster, pool, options, accounting: &accounting };
+
+        let mut profile = match self.search_accounts(target, is_first).await? {
+            Ok(profile) => profile,
+            // A transient refusal says nothing about the site's rules.
+            Err(refusal) if refusal.retryable => return Err(refusal),
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        if options.qos.is_none() {
+            profile.longer_qos = self.search_longer_qos(target, &profile).await?;
+        }
+        Ok(Ok(profile))
+    }
+
+    async fn search_accounts(&self, target: Target<'_>, is_first: bool) -> Reply<Profile> {
+        let refusal = match self.search_qos(target, None).await? {
             Ok(profile) => return Ok(Ok(profile)),
             Err(refusal) => refusal,
         };
 
         // Some sites close the default account with a quota of no jobs.
         let may_be_closed = is_first && refusal.reason.code == ReasonCode::QuotaExceeded;
-        if options.account.is_none() && (!refusal.retryable || may_be_closed) {
-            let accounting = self.accounts.of(options.user.as_deref()).accounting().await.unwrap_or_default();
-            for account in accounting.accounts().into_iter().take(ACCOUNTS_TRIED_MAX) {
-                if let Ok(profile) = self.search_forms(&cluster, pool, options, Some(account)).await? {
+        if target.options.account.is_none() && (!refusal.retryable || may_be_closed) {
+            for account in target.accounting.accounts().into_iter().take(ACCOUNTS_TRIED_MAX) {
+                if let Ok(profile) = self.search_qos(target, Some(account)).await? {
                     return Ok(Ok(profile));
                 }
             }
         }
+        Ok(Err(refusal))
+    }
 
-        // A transient refusal says nothing about the site's rules.
-        if refusal.retryable { Err(refusal) } else { Ok(Err(refusal)) }
+    /// Names a QOS only if the refusal mentions one, because the trials multiply.
+    async fn search_qos(&self, target: Target<'_>, account: Option<&str>) -> Reply<Profile> {
+        let base = Profile { account: account.map(str::to_owned), ..Profile::default() };
+        let mut refusal = match self.search_forms(target, &base).await? {
+            Ok(profile) => return Ok(Ok(profile)),
+            Err(refusal) => refusal,
+        };
+
+        let text = refusal.reason.detail.to_lowercase();
+        let mentions_qos = text.contains("qos") || text.contains("quality of service");
+        if target.options.qos.is_some() || refusal.retryable || !mentions_qos {
+            return Ok(Err(refusal));
+        }
+
+        let account = account.or(target.options.account.as_deref());
+        for qos in target.accounting.ordinary_qos(account).into_iter().take(QOS_TRIED_MAX) {
+            match self.search_forms(target, &Profile { qos: Some(qos.to_owned()), ..base.clone() }).await? {
+                Ok(profile) => return Ok(Ok(profile)),
+                Err(other) => add_refusal(&mut refusal, &other),
+            }
+        }
+        Ok(Err(refusal))
     }
 
     /// Tries each size before it gives up a way to ask for memory.
-    async fn search_forms(
-        &self,
-        cluster: &Cluster,
-        pool: &str,
-        options: &JobOptions,
-        account: Option<&str>,
-    ) -> Reply<Profile> {
-        let mut first_refusal = None;
-        for mut memory in [MemoryForm::PerNode, MemoryForm::PerCore, MemoryForm::Assigned { per_core_mib: None }] {
-            if let MemoryForm::Assigned { per_core_mib } = &mut memory {
-                *per_core_mib = self.accounts.main.memory_per_core_mib(self.config.partition(pool)).await?;
-            }
+    async fn search_forms(&self, target: Target<'_>, base: &Profile) -> Reply<Profile> {
+        let mut refusal = match self.search_sizes(target, base).await? {
+            Err(refusal) if !refusal.retryable => refusal,
+            outcome => return Ok(outcome),
+        };
 
-            for (index, size) in sizes(cluster, pool).into_iter().enumerate() {
-                let smallest = (index > 0).then_some(size);
-                let profile = Profile { memory, account: account.map(str::to_owned), smallest };
-
-                match self.try_job(cluster, pool, options, &profile).await? {
-                    Ok(()) => return Ok(Ok(profile)),
-                    Err(refusal) if refusal.retryable => return Ok(Err(first_refusal.unwrap_or(refusal))),
-                    Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
-                }
+        let core = self.accounts.main.core_memory(self.config.partition(target.pool)).await?;
+        for memory in
+            [MemoryForm::PerCore { max_mib: core.max_mib }, MemoryForm::Assigned { per_core_mib: core.default_mib }]
+        {
+            match self.search_sizes(target, &Profile { memory, ..base.clone() }).await? {
+                Ok(profile) => return Ok(Ok(profile)),
+                Err(other) if other.retryable => break,
+                Err(other) => add_refusal(&mut refusal, &other),
             }
+        }
+        Ok(Err(refusal))
+    }
+
+    async fn search_sizes(&self, target: Target<'_>, base: &Profile) -> Reply<Profile> {
+        let mut first_refusal: Option<AdapterError> = None;
+        for (index, size) in sizes(target.cluster, target.pool).into_iter().enumerate() {
+            let profile = Profile { smallest: (index > 0).then_some(size), ..base.clone() };
+            let Err(refusal) = self.try_job(target, &profile, TRIAL_MS).await? else { return Ok(Ok(profile)) };
+
+            let first = first_refusal.get_or_insert_with(|| refusal.clone());
+            if refusal.retryable {
+                break;
+            }
+            add_refusal(first, &refusal);
         }
         Ok(Err(first_refusal.unwrap_or_else(|| AdapterError::unsupported("try a job"))))
     }
 
-    async fn try_job(&self, cluster: &Cluster, pool: &str, options: &JobOptions, profile: &Profile) -> Reply<()> {
+    /// The QOS in which Slurm accepts a job that is too long for all before them. The site charges the same for each, so
+    /// choosing one spends no more of the operator's allocation.
+    async fn search_longer_qos(&self, target: Target<'_>, profile: &Profile) -> Result<Vec<String>, AdapterError> {
+        let usual = target.options.with_profile(profile);
+        let minutes = |options: &JobOptions| {
+            self.nodes.job_limits(target.cluster, target.pool, None, options).minutes.unwrap_or(u64::MAX)
+        };
+        let mut candidates = target.accounting.equally_charged_qos(&usual);
+        candidates.retain(|qos| minutes(&usual.with_qos(qos)) > minutes(&usual));
+        candidates.sort_by_key(|qos| minutes(&usual.with_qos(qos)));
+
+        let mut found = Vec::new();
+        let mut longest = minutes(&usual);
+        for qos in candidates.into_iter().take(QOS_TRIED_MAX) {
+            let limit = minutes(&usual.with_qos(qos));
+            let trial = Profile { qos: Some(qos.to_owned()), ..profile.clone() };
+            if limit > longest && self.try_job(target, &trial, longest.saturating_mul(60_000)).await?.is_ok() {
+                found.push(qos.to_owned());
+                longest = limit;
+            }
+        }
+        Ok(found)
+    }
+
+    /// The job asks for a minute more than `runtime_ms`.
+    async fn try_job(&self, target: Target<'_>, profile: &Profile, runtime_ms: u64) -> Reply<()> {
+        let Target { cluster, pool, options, .. } = target;
         let size = profile.smallest(cluster, pool);
-        let limits = self.nodes.job_limits(cluster, pool, Some(&size.class), &options.with_account_of(profile));
+        let limits = self.nodes.job_limits(cluster, pool, Some(&size.class), &options.with_profile(profile));
         let job = JobSpec {
             tag: TRIAL_NAME,
             program: vec!["/bin/true".to_owned()],
-            ..JobSpec::housekeeping(pool, &size, TRIAL_MS, options, profile, limits)
+            ..JobSpec::housekeeping(pool, &size, runtime_ms, options, profile, limits)
         };
 
         let source = job.source(&self.config, cluster, self.accounts.main.version().await?);
@@ -258,9 +370,16 @@ impl Profiles {
             if let Some(account) = &profile.account {
                 notes.push(format!("{jobs} name the account {account}, because Slurm refuses them without one"));
             }
+            if let Some(qos) = &profile.qos {
+                notes.push(format!("{jobs} name the QOS {qos}, because Slurm refuses them without it"));
+            }
+            if !profile.longer_qos.is_empty() {
+                let names = profile.longer_qos.join(" or ");
+                notes.push(format!("long {jobs} name the QOS {names}, which the site charges like the usual one"));
+            }
             match profile.memory {
                 MemoryForm::PerNode => {}
-                MemoryForm::PerCore => {
+                MemoryForm::PerCore { .. } => {
                     notes.push(format!("{jobs} ask for memory per core, because Slurm refuses --mem"))
                 }
                 MemoryForm::Assigned { .. } => {

@@ -127,9 +127,14 @@ impl JobOptions {
         })
     }
 
-    /// These options, with the account that the site's profile has found.
-    pub fn with_account_of(&self, profile: &Profile) -> Self {
-        Self { account: self.account.clone().or_else(|| profile.account.clone()), ..self.clone() }
+    /// These options, with the account and the QOS that the site's profile has found.
+    pub fn with_profile(&self, profile: &Profile) -> Self {
+        let found = Self { account: profile.account.clone(), qos: profile.qos.clone(), ..Self::default() };
+        self.clone().or(found)
+    }
+
+    pub fn with_qos(&self, qos: &str) -> Self {
+        Self { qos: Some(qos.to_owned()), ..self.clone() }
     }
 
     /// These options, with `fallback` for those that are not set.

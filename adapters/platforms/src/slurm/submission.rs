@@ -43,6 +43,35 @@ pub(super) fn chip_of<'a>(cluster: &'a Cluster, pool: &str, class: &str, need: &
     classes.find(|known| known.name == class)?.chip.as_ref().filter(|_| need.chip_milli > 0)
 }
 
+/// Slurm accepts a job that is outside the limits of its user, account or partition, and keeps it pending for ever.
+pub(super) fn check_limits(
+    limits: JobLimits,
+    cluster: &Cluster,
+    (pool, class): (&str, &str),
+    need: &Quantity,
+    ranks: u32,
+) -> Result<(), AdapterError> {
+    let refuse = |why: String| Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
+    let dies = chip_of(cluster, pool, class, need).map_or(1, |chip| devices_per_chip(&chip.model));
+    let devices = need.chip_milli.div_ceil(1000).saturating_mul(dies.into());
+
+    for (each, least, most, unit) in [
+        (1, limits.nodes_min, limits.nodes, "nodes"),
+        (need.cpu_milli.div_ceil(1000), None, limits.cores, "cores"),
+        (need.memory_bytes >> 20, None, limits.memory_mib, "MiB of memory"),
+        (devices, limits.devices_min, limits.devices, "accelerators"),
+    ] {
+        let total = each.saturating_mul(u64::from(ranks));
+        if let Some(most) = most.filter(|most| total > *most) {
+            return refuse(format!("Slurm limits jobs in pool {pool} to {most} {unit}"));
+        }
+        if let Some(least) = least.filter(|least| total < *least) {
+            return refuse(format!("jobs in pool {pool} need {least} or more {unit}"));
+        }
+    }
+    Ok(())
+}
+
 /// Joins feature expressions with AND.
 fn all_of<'a>(expressions: impl Iterator<Item = &'a str>) -> Option<String> {
     let expressions: Vec<&str> = expressions.filter(|text| !text.is_empty()).collect();
@@ -53,7 +82,7 @@ fn all_of<'a>(expressions: impl Iterator<Item = &'a str>) -> Option<String> {
 }
 
 impl<'a> JobSpec<'a> {
-    /// A job on one node that is not a run, as yet without a name and a program.
+    /// A job that is not a run, on as few nodes as its pool allows, as yet without a name and a program.
     pub fn housekeeping(
         pool: &'a str,
         size: &'a JobSize,
@@ -72,7 +101,7 @@ impl<'a> JobSpec<'a> {
             time: JobTime::within(runtime_ms, 0, limits),
             limit_signal: LimitSignal::Term,
             avoid: &[],
-            ranks: 1,
+            ranks: limits.nodes_min.and_then(|nodes| u32::try_from(nodes).ok()).unwrap_or(1).max(1),
             options,
             profile,
             limits,
@@ -101,31 +130,7 @@ impl<'a> JobSpec<'a> {
             return Err(AdapterError::fatal(ReasonCode::ShapeTooLarge, why));
         }
         has_servers(self.class, u32::try_from(servers.len()).unwrap_or(u32::MAX), self.ranks)?;
-        self.check_limits(cluster)
-    }
-
-    /// Slurm accepts a job that exceeds a limit of its user or account, and keeps it pending for ever.
-    fn check_limits(&self, cluster: &Cluster) -> Result<(), AdapterError> {
-        let refuse = |why: String| Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
-        let dies = chip_of(cluster, self.pool, self.class, self.need).map_or(1, |chip| devices_per_chip(&chip.model));
-        let devices = self.need.chip_milli.div_ceil(1000).saturating_mul(dies.into());
-        let ranks = u64::from(self.ranks);
-
-        for (each, limit, unit) in [
-            (1, self.limits.nodes, "nodes"),
-            (self.need.cpu_milli.div_ceil(1000), self.limits.cores, "cores"),
-            (self.need.memory_bytes >> 20, self.limits.memory_mib, "MiB of memory"),
-            (devices, self.limits.devices, "accelerators"),
-        ] {
-            if let Some(limit) = limit.filter(|limit| each.saturating_mul(ranks) > *limit) {
-                return refuse(format!("Slurm limits jobs in pool {} to {limit} {unit}", self.pool));
-            }
-        }
-
-        match self.limits.devices_min.filter(|least| devices.saturating_mul(ranks) < *least) {
-            Some(least) => refuse(format!("jobs in pool {} need {least} or more accelerators", self.pool)),
-            None => Ok(()),
-        }
+        check_limits(self.limits, cluster, (self.pool, self.class), self.need, self.ranks)
     }
 
     /// The count and profile of the MIG slices to request, or `None` for whole chips.
@@ -197,7 +202,7 @@ impl<'a> JobSpec<'a> {
             "partition": config.partition(self.pool),
             "reservation": config.reservations.get(self.pool),
             "account": options.account.as_ref().or(self.profile.account.as_ref()),
-            "qos": options.qos,
+            "qos": options.qos.as_ref().or(self.profile.qos.as_ref()),
             "wckey": options.wckey,
             "licenses": options.licenses,
             "exclusive": options.exclusive.filter(|is_set| *is_set),
@@ -231,7 +236,7 @@ impl<'a> JobSpec<'a> {
         if self.profile.memory != MemoryForm::PerNode {
             source["need"]["memory_bytes"] = json!(0);
         }
-        if self.profile.memory == MemoryForm::PerCore && self.need.memory_bytes > 0 {
+        if matches!(self.profile.memory, MemoryForm::PerCore { .. }) && self.need.memory_bytes > 0 {
             let cores = self.need.cpu_milli.div_ceil(1000).max(1);
             source["memory"] =
                 json!({ "api": api, "per_core_mib": self.need.memory_bytes.div_ceil(1 << 20).div_ceil(cores) });

@@ -4,15 +4,17 @@ use super::SlurmAdapter;
 use super::script::quote;
 use super::site::Site;
 use super::stand_in::{MOCK_JOB_NAME, request};
-use adapter_contract::contract::{Adapter as _, AdapterError, RunRequest, RunState};
+use adapter_contract::contract::{Adapter as _, AdapterError, RunKey, RunRequest, RunState};
 use adapter_contract::job::AVOID_HOSTS_VARIABLE;
 use adapter_contract::ticket::RunnerTicket;
+use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
 use cpi::resource::Quantity;
 use serde_json::json;
 use std::sync::Arc;
 
 /// Three nodes with four GPUs each. The file `rule` judges `sbatch`'s arguments, and `n3` has the state of that node.
+/// `partition` has further settings, and `qos` those beside `normal`.
 const COMMANDS: &str = r#"PATH=~:$PATH
 scontrol() {
   case $* in
@@ -20,14 +22,14 @@ scontrol() {
     *nodes) for node in n1 n2 n3; do
       echo "NodeName=$node CPUTot=16 RealMemory=64000 Gres=gpu:h800:4 State=$(cat ~/$node 2>/dev/null || echo IDLE) Partitions=main"
     done ;;
-    *partitions) echo 'PartitionName=main MaxNodes=UNLIMITED MaxTime=1-00:00:00 State=UP' ;;
+    *partition*) echo "PartitionName=main MaxNodes=UNLIMITED MaxTime=1-00:00:00 State=UP $(cat ~/partition)" ;;
     update*) [ ! -e ~/locked ] && echo "$*" >~/updated ;;
   esac
 }
 sacctmgr() {
   case $* in
-    *qos*) echo 'normal|||||gres/gpu=2||' ;;
-    *associations*) echo 'closed||normal||||'; echo 'lab||normal||||' ;;
+    *qos*) cat ~/qos; echo 'normal|||||gres/gpu=2||' ;;
+    *associations*) echo 'closed||normal,short,half,dear|normal|||'; echo 'lab||normal||||' ;;
     *) echo closed ;;
   esac
 }
@@ -47,8 +49,14 @@ struct Cluster {
 
 impl Cluster {
     async fn open(rule: &str) -> Self {
+        Self::with(rule, "", "").await
+    }
+
+    async fn with(rule: &str, partition: &str, qos: &str) -> Self {
         let home = tempfile::tempdir().unwrap();
-        std::fs::write(home.path().join("rule"), rule).unwrap();
+        for (name, text) in [("rule", rule), ("partition", partition), ("qos", qos)] {
+            std::fs::write(home.path().join(name), text).unwrap();
+        }
         std::os::unix::fs::symlink("/bin/true", home.path().join("srun")).unwrap();
 
         let setup = format!("HOME={}\n{COMMANDS}", quote(home.path().to_str().unwrap()));
@@ -100,6 +108,8 @@ async fn a_job_takes_the_form_that_its_site_accepts_also_after_the_rules_have_ch
         ("case $* in *--mem=*) refuse no ;; esac", "--mem-per-cpu=4000M"),
         ("case $* in *--mem*) refuse no ;; esac", "--cpus-per-task=8"),
         ("case $* in *--account=lab*) ;; *) refuse no ;; esac", "--account=lab"),
+        ("case $* in *--nodes=*) ;; *) refuse no ;; esac", "--nodes=1-1"),
+        ("case $* in *--qos=normal*) ;; *) refuse 'name a QoS' ;; esac", "--qos=normal"),
     ] {
         let cluster = Cluster::open("").await;
         cluster.write("rule", rule);
@@ -107,6 +117,51 @@ async fn a_job_takes_the_form_that_its_site_accepts_also_after_the_rules_have_ch
         let submitted = cluster.submit(cluster.run().await).await.unwrap();
         assert!(submitted.contains(expected), "{rule}: {submitted}");
     }
+}
+
+#[tokio::test]
+async fn a_job_takes_more_cores_if_each_may_have_only_some_memory() {
+    let cluster = Cluster::with("case $* in *--mem=*) refuse no ;; esac", "MaxMemPerCPU=3000", "").await;
+    let submitted = cluster.submit(cluster.run().await).await.unwrap();
+
+    assert!(submitted.contains("--cpus-per-task=3") && submitted.contains("--mem-per-cpu=2667M"), "{submitted}");
+}
+
+#[tokio::test]
+async fn a_long_job_takes_a_longer_qos_unless_that_costs_more_or_is_too_small() {
+    let qos = "short||30:00||||||1.000000\nhalf||12:00:00|node=1|||||1.000000\ndear||20:00:00||||||2.000000\n";
+    let rule = "case $* in *--qos=short* | *--qos=dear*) ;; *--qos=half*--time=11*) refuse no ;; *--qos=half*) ;; \
+        *) refuse 'invalid QOS' ;; esac";
+    let cluster = Cluster::with(rule, "", qos).await;
+    let limit = async || cluster.adapter.limits().await.unwrap()["main"].runtime_ms_max;
+    timing::until!(limit().await == Some(12 * 3_600_000), "the longer limit");
+
+    let run = cluster.run().await;
+    let long = RunRequest { max_runtime_ms: 5 * 3_600_000, ..run.clone() };
+    let refusal = cluster.submit(RunRequest { ranks: 2, ..long.clone() }).await.unwrap_err();
+    assert!(refusal.reason.detail.ends_with("to 30 min"), "{refusal}");
+
+    for (number, run, expected) in [(2, run, "--qos=short"), (3, long, "--qos=half")] {
+        let key = RunKey { task: TaskId([number; 16]), ..run.key };
+        let submitted = cluster.submit(RunRequest { key, ..run }).await.unwrap();
+        assert!(submitted.contains(expected), "{submitted}");
+    }
+}
+
+#[tokio::test]
+async fn where_jobs_need_several_nodes_a_deletion_takes_them_and_a_smaller_task_is_refused() {
+    let cluster = Cluster::with("", "MinNodes=3", "").await;
+    let refusal = cluster.submit(cluster.run().await).await.unwrap_err();
+    assert!(!refusal.retryable && refusal.reason.detail.ends_with("3 or more nodes"), "{refusal}");
+
+    cluster.adapter.run_deletion("delete", "main", &Default::default(), vec!["rm".to_owned()]).await.unwrap();
+    assert!(cluster.read("submitted").contains("--nodes=3-3"), "{}", cluster.read("submitted"));
+}
+
+#[tokio::test]
+async fn a_forbidden_form_does_not_hide_why_the_allowed_one_is_refused() {
+    let cluster = Cluster::open("case $* in *--mem=*) refuse 'no --mem' ;; *) refuse 'no such feature' ;; esac").await;
+    timing::until!(cluster.adapter.health().await.notes.concat().contains("no such feature"), "the warning");
 }
 
 #[tokio::test]

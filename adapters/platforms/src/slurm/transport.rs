@@ -14,6 +14,14 @@ pub(super) type Reply<T> = Result<Result<T, AdapterError>, AdapterError>;
 /// The outcome of a submission: a job, or Slurm's rejection. The outer error means that the outcome is unknown.
 pub(super) type SubmitOutcome = Reply<Handle>;
 
+/// The memory for each core of a job in a partition, as far as it is known.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct CoreMemory {
+    /// What a job gets that asks for none.
+    pub default_mib: Option<u64>,
+    pub max_mib: Option<u64>,
+}
+
 /// Makes Slurm's refusal of a job final, unless the rules list it as transient. A site's `job_submit` plugin usually
 /// refuses without an error number.
 pub(super) fn final_unless_transient(refusal: AdapterError) -> AdapterError {
@@ -96,9 +104,8 @@ pub(super) trait Transport: Send + Sync {
         Ok(Err(AdapterError::unsupported("change a job")))
     }
 
-    /// The memory that each core brings to a job in `partition` that asks for none, if that is known.
-    async fn memory_per_core_mib(&self, _partition: &str) -> Result<Option<u64>, AdapterError> {
-        Ok(None)
+    async fn core_memory(&self, _partition: &str) -> Result<CoreMemory, AdapterError> {
+        Ok(CoreMemory::default())
     }
 
     /// The path of `srun`, if it is known.

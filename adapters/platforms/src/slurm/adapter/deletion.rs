@@ -103,7 +103,7 @@ impl SlurmAdapter {
     ) -> Result<(), AdapterError> {
         let cluster = self.nodes.newest(self.poll() * 5).await?;
         let size = profile.smallest(&cluster, pool);
-        let limits = self.nodes.job_limits(&cluster, pool, Some(&size.class), &options.with_account_of(profile));
+        let limits = self.nodes.job_limits(&cluster, pool, Some(&size.class), &options.with_profile(profile));
         let job = JobSpec {
             tag: name,
             program: program.to_vec(),

@@ -25,7 +25,7 @@ use super::limits::Accounting;
 use super::listing::Listing;
 use super::script::quote;
 use super::table::is_live;
-use super::transport::{Reply, SubmitOutcome, Transport};
+use super::transport::{CoreMemory, Reply, SubmitOutcome, Transport};
 use adapter_contract::contract::AdapterError;
 use adapter_contract::sync::lock;
 use async_trait::async_trait;
@@ -45,7 +45,7 @@ struct Facts {
     hides_jobs: bool,
     has_accounting: bool,
     srun: Option<String>,
-    memory_per_core_mib: Option<u64>,
+    core_memory: CoreMemory,
 }
 
 pub(super) struct Commands {
@@ -118,7 +118,8 @@ impl Commands {
             _ if output::is_connection_error(&last) => Err(down(last)),
             _ => {
                 // A site's own explanation precedes Slurm's error.
-                let lines = messages.lines().map(|line| line.split_once("error: ").map_or(line, |(_, text)| text));
+                let lines =
+                    messages.lines().map(|line| line.split_once("error: ").map_or(line, |(_, text)| text).trim());
                 let text = lines.filter(|line| !line.is_empty()).collect::<Vec<_>>().join("; ");
                 Ok(Err(self.converter.refusal(output::error_number(&last), &text)))
             }
@@ -143,7 +144,10 @@ impl Commands {
             hides_jobs: value("PrivateData").contains("jobs"),
             has_accounting: value("AccountingStorageType").contains("slurmdbd"),
             srun: Some(value("srun")).filter(|path| path.starts_with('/')).map(str::to_owned),
-            memory_per_core_mib: value("DefMemPerCPU").parse().ok(),
+            core_memory: CoreMemory {
+                default_mib: value("DefMemPerCPU").parse().ok(),
+                max_mib: value("MaxMemPerCPU").parse().ok(),
+            },
         };
 
         self.converter.answered_by(value("SLURM_VERSION"));
@@ -284,10 +288,10 @@ impl Transport for Commands {
         Ok(self.call(&script).await?.map(drop))
     }
 
-    async fn memory_per_core_mib(&self, partition: &str) -> Result<Option<u64>, AdapterError> {
-        let of_cluster = self.facts().await?.memory_per_core_mib;
+    async fn core_memory(&self, partition: &str) -> Result<CoreMemory, AdapterError> {
+        let of_cluster = self.facts().await?.core_memory;
         let shown = self.call(&format!("scontrol --oneliner show partition {}", quote(partition))).await?;
-        Ok(output::memory_per_core_mib(&shown.map(|shown| shown.stdout).unwrap_or_default(), of_cluster))
+        Ok(output::core_memory(&shown.map(|shown| shown.stdout).unwrap_or_default(), of_cluster))
     }
 
     fn srun(&self) -> Option<String> {

@@ -5,6 +5,7 @@
 use crate::slurm::answers::{Job, Node, Partition, Reservation};
 use crate::slurm::limits::Accounting;
 use crate::slurm::listing::COMMENT_PREFIX;
+use crate::slurm::transport::CoreMemory;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -16,14 +17,15 @@ const JOB_FIELDS: usize = 16;
 /// Prints the user's default account, the QOS and the user's associations, each after a line with its name.
 pub(super) const ACCOUNTING_SCRIPT: &str = r#"user=$(id -un) &&
 echo user && sacctmgr -nP show user "$user" format=DefaultAccount &&
-echo qos && sacctmgr -nP show qos format=Name,Flags,MaxWall,MaxTRES,GrpTRES,MaxTRESPU,MaxTRESPA,MinTRES &&
+echo qos && sacctmgr -nP show qos format=Name,Flags,MaxWall,MaxTRES,GrpTRES,MaxTRESPU,MaxTRESPA,MinTRES,UsageFactor &&
 echo associations && sacctmgr -nP show associations user="$user" format=Account,Partition,QOS,DefaultQOS,MaxWall,MaxTRES,GrpTRES"#;
 
 /// The flags of a QOS that affect limits, as `sacctmgr` and slurmrestd name them.
-const QOS_FLAGS: [(&str, &str); 3] = [
+const QOS_FLAGS: [(&str, &str); 4] = [
     ("OverPartQOS", "OVERRIDE_PARTITION_QOS"),
     ("PartitionTimeLimit", "PARTITION_TIME_LIMIT"),
     ("PartitionMaxNodes", "PARTITION_MAXIMUM_NODE"),
+    ("PartitionMinNodes", "PARTITION_MINIMUM_NODE"),
 ];
 
 /// Commands print an error's text but not its number, which the rules go by. Source: Slurm's `slurm_errno.c`.
@@ -225,6 +227,7 @@ pub(super) fn partitions(text: &str) -> Vec<Partition> {
         let nodes_max = record.get("MaxNodes").parse().ok();
         let qos = Some(record.get("QoS")).filter(|qos| !qos.is_empty());
         Partition::new(record.get("PartitionName"), record.get("State"), minutes_max, nodes_max, qos)
+            .with_nodes_min(record.get("MinNodes").parse().ok())
     };
     records(text, "PartitionName").iter().map(partition).collect()
 }
@@ -240,14 +243,18 @@ pub(super) fn reservations(text: &str) -> Vec<Reservation> {
     records(text, "ReservationName").iter().map(reservation).collect()
 }
 
-/// The memory per core of a job that asks for none, from a partition's record and the cluster's default.
-pub(super) fn memory_per_core_mib(text: &str, of_cluster: Option<u64>) -> Option<u64> {
+/// The memory of a core, from a partition's record and the cluster's settings.
+pub(super) fn core_memory(text: &str, of_cluster: CoreMemory) -> CoreMemory {
     let partitions = records(text, "PartitionName");
     let Some(partition) = partitions.first() else { return of_cluster };
-    if partition.get("JobDefaults").contains("DefMemPerGPU") || partition.get("DefMemPerNode").parse::<u64>().is_ok() {
-        return None;
+
+    let has_other_default =
+        partition.get("JobDefaults").contains("DefMemPerGPU") || partition.get("DefMemPerNode").parse::<u64>().is_ok();
+    let default_mib = partition.get("DefMemPerCPU").parse().ok().or(of_cluster.default_mib);
+    CoreMemory {
+        default_mib: default_mib.filter(|_| !has_other_default),
+        max_mib: partition.get("MaxMemPerCPU").parse().ok().or(of_cluster.max_mib),
     }
-    partition.get("DefMemPerCPU").parse().ok().or(of_cluster)
 }
 
 /// An amount of a trackable resource. Memory has a unit, and is returned in MiB.
@@ -286,7 +293,8 @@ pub(super) fn accounting(text: &str) -> Option<Accounting> {
         let per = json!({ "job": tres(lists, 0), "user": tres(lists, 2), "account": tres(lists, 3) });
         let max = json!({ "wall_clock": { "per": { "job": minutes(wall) } }, "tres": { "per": per, "total": tres(lists, 1) } });
         let min = json!({ "tres": { "per": { "job": tres(lists, 4) } } });
-        qos.push(json!({ "name": name, "flags": flags, "limits": { "max": max, "min": min } }));
+        let factor = lists.get(5).and_then(|text| text.parse::<f64>().ok());
+        qos.push(json!({ "name": name, "flags": flags, "usage_factor": factor, "limits": { "max": max, "min": min } }));
     }
 
     let mut associations = Vec::new();

@@ -20,8 +20,18 @@ const OUTPUT: &str = "causeway test job";
 const NEED: Quantity = Quantity { cpu_milli: 1000, memory_bytes: 256 << 20, storage_bytes: 0, chip_milli: 0 };
 const RUNTIME_MS_MAX: u64 = 60_000;
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
+/// The longest pause before a busy platform gets the job again.
+const SUBMIT_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// A pool's final refusal of the job.
+struct Refusal {
+    pool: String,
+    why: String,
+}
 
 /// Runs the job in one of `pools`. [`Trial::close`] removes it.
+///
+/// A pool may be meant only for large jobs, so a refusal is an error only if every pool refuses.
 pub(super) async fn run(
     trial: &mut Trial,
     pools: &[PoolSpec],
@@ -29,6 +39,31 @@ pub(super) async fn run(
     timeout: Duration,
     progress: &Progress,
 ) -> Result<(), String> {
+    let mut pools = pools.to_vec();
+    let mut refusals = Vec::new();
+
+    while let Some(Refusal { pool, why }) = attempt(trial, &pools, kind, timeout, progress).await? {
+        refusals.push(why);
+        pools.retain(|other| other.name != pool);
+        if !classes(&pools).any(|(_, class)| class.servers > 0) {
+            return Err(refusals.swap_remove(0));
+        }
+    }
+
+    for why in refusals {
+        remark(progress, &format!("warning: {why}; it ran in another pool"));
+    }
+    Ok(())
+}
+
+/// Runs the job in the most suitable of `pools`, unless that refuses it.
+async fn attempt(
+    trial: &mut Trial,
+    pools: &[PoolSpec],
+    kind: PlatformKind,
+    timeout: Duration,
+    progress: &Progress,
+) -> Result<Option<Refusal>, String> {
     let adapter = trial.adapter()?;
     let platform = Platform::of(&adapter).await.unwrap_or_default();
     // A virtual machine has chips only with an image that has their driver.
@@ -66,6 +101,7 @@ pub(super) async fn run(
     };
     trial.job = Some(key);
     let options = RunOptions { guest: tests_isolation.then_some(isolation::GUEST), ..RunOptions::default() };
+    let explain = |why: String| format!("the test job in pool {} failed: {}", pool.name, trial.reword(&why));
     let mut delay = String::new();
     let result = match tokio::time::timeout(timeout, follow(&adapter, request, options, progress, &mut delay)).await {
         Ok(Ok(end)) => verify(&adapter, key, end).await.and_then(|output| {
@@ -77,10 +113,10 @@ pub(super) async fn run(
             }
             Ok(())
         }),
-        Ok(Err(why)) => Err(why),
+        Ok(Err(why)) => return Ok(Some(Refusal { pool: pool.name.clone(), why: explain(why) })),
         Err(_) => Err(format!("after {}, {delay}", DurationText { ms: timeout_ms })),
     };
-    result.map_err(|why| format!("the test job in pool {} failed: {}", pool.name, trial.reword(&why)))
+    result.map(|()| None).map_err(explain)
 }
 
 fn remark(progress: &Progress, text: &str) {
@@ -132,7 +168,7 @@ fn choose<'a>(pools: &'a [PoolSpec], platform: &Platform) -> Option<(&'a PoolSpe
     })
 }
 
-/// Submits the job and waits for its end. `delay` always says what is being waited for.
+/// Submits the job and waits for its end. Fails only if the platform refuses it. `delay` always says what is being waited for.
 async fn follow(
     adapter: &dyn Adapter,
     request: RunRequest,
@@ -142,13 +178,15 @@ async fn follow(
 ) -> Result<RunEnd, String> {
     let key = request.key;
     "the platform has not accepted the job".clone_into(delay);
+    let mut pause = POLL_INTERVAL * 4;
     while let Err(error) = adapter.submit_job(request.clone(), options.clone()).await {
         if !error.retryable {
             return Err(format!("the platform refused it: {}", error.reason.detail));
         }
         *delay = format!("the platform has not accepted the job: {}", error.reason.detail);
         progress.update(|view| view.waiting = Some(error.reason.detail));
-        tokio::time::sleep(POLL_INTERVAL * 4).await;
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(SUBMIT_PAUSE_MAX);
     }
     progress.update(|view| view.job = Some(name_of(&key)));
     loop {
