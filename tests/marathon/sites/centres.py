@@ -71,8 +71,8 @@ if job.num_tasks == slurm.NO_VAL then return refuse("specify --ntasks") end""",
         rule="""if not job.qos then return refuse("A Quality of Service (QoS) has not been provided.") end
 local is_gpu = job.partition == "aa100"
 if is_gpu ~= (job.qos:sub(1, 4) == "gpu-") then return refuse("The partition accepts other QoS values.") end
-if job.qos:find("long") and job.time_limit <= 1440 then return refuse("The runtime must be greater than 24 hours.") end
-if not job.qos:find("long") and job.time_limit > 1440 then return refuse("The runtime cannot exceed 24 hours.") end
+if job.qos:find("long") and job.time_limit <= 1440 then return refuse("This QoS needs more than 24 hours.") end
+if not job.qos:find("long") and job.time_limit > 1440 then return refuse("This QoS cannot exceed 24 hours.") end
 if is_gpu then
   local gpus = tonumber((job.tres_per_node or ""):match("(%d+)$"))
   if job.min_nodes == slurm.NO_VAL then return refuse("Users must specify --nodes for all GPU partitions.") end

@@ -28,6 +28,7 @@ const TINY: Quantity = Quantity { cpu_milli: 1000, memory_bytes: 256 << 20, stor
 /// Each trial is a request to Slurm's controller.
 const ACCOUNTS_TRIED_MAX: usize = 4;
 const QOS_TRIED_MAX: usize = 6;
+const QOS_WORDS: &[&str] = &["qos", "quality of service"];
 /// The most refusals with different texts that the operator is shown.
 const REFUSALS_SHOWN_MAX: usize = 3;
 /// The pause after a measurement in which the site refused every trial.
@@ -114,6 +115,11 @@ fn sizes(cluster: &Cluster, pool: &str) -> Vec<JobSize> {
     sizes
 }
 
+fn mentions(refusal: &AdapterError, words: &[&str]) -> bool {
+    let text = refusal.reason.detail.to_lowercase();
+    words.iter().any(|word| text.contains(word))
+}
+
 /// Adds the text of a later trial's refusal. The first may be about a form that the site forbids, and hide the real cause.
 fn add_refusal(first: &mut AdapterError, later: &AdapterError) {
     const SEPARATOR: &str = "; in another form: ";
@@ -142,6 +148,7 @@ struct Measurement {
     /// The last one under which a trial was accepted.
     profile: Profile,
     began: Instant,
+    ended: Instant,
     /// Slurm's responses to the first trials, if it refused all.
     refusal: Option<String>,
 }
@@ -197,7 +204,7 @@ impl Profiles {
         let _measuring = self.measuring.lock().await;
         let last = self.last(&pool, &options);
         let is_current = |last: &Measurement| {
-            last.began >= since || (last.refusal.is_some() && last.began.elapsed() < REFUSED_PAUSE)
+            last.began >= since || (last.refusal.is_some() && last.ended.elapsed() < REFUSED_PAUSE)
         };
         if last.as_ref().is_some_and(is_current) {
             return;
@@ -205,10 +212,10 @@ impl Profiles {
 
         let began = Instant::now();
         let measurement = match self.search(&pool, &options, last.is_none()).await {
-            Ok(Ok(profile)) => Measurement { profile, began, refusal: None },
+            Ok(Ok(profile)) => Measurement { profile, began, ended: Instant::now(), refusal: None },
             Ok(Err(refusal)) => {
                 let profile = last.map(|last| last.profile).unwrap_or_default();
-                Measurement { profile, began, refusal: Some(refusal.reason.detail) }
+                Measurement { profile, began, ended: Instant::now(), refusal: Some(refusal.reason.detail) }
             }
             Err(error) => return eprintln!("failed to try a job in pool {pool}: {error}"),
         };
@@ -259,9 +266,7 @@ impl Profiles {
             Err(refusal) => refusal,
         };
 
-        let text = refusal.reason.detail.to_lowercase();
-        let mentions_qos = text.contains("qos") || text.contains("quality of service");
-        if target.options.qos.is_some() || refusal.retryable || !mentions_qos {
+        if target.options.qos.is_some() || refusal.retryable || !mentions(&refusal, QOS_WORDS) {
             return Ok(Err(refusal));
         }
 
@@ -281,6 +286,9 @@ impl Profiles {
             Err(refusal) if !refusal.retryable => refusal,
             outcome => return Ok(outcome),
         };
+        if mentions(&refusal, QOS_WORDS) && !mentions(&refusal, &["mem"]) {
+            return Ok(Err(refusal));
+        }
 
         let core = self.accounts.main.core_memory(self.config.partition(target.pool)).await?;
         for memory in
