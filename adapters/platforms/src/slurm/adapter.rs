@@ -554,7 +554,7 @@ impl Adapter for SlurmAdapter {
             // The site's rules may have changed.
             let measured = self.profiles.measure(&request.pool, &options, began).await;
             if measured == profile {
-                return Err(refusal);
+                return Err(self.profiles.explain(&request.pool, &options, refusal));
             }
             self.submit_run(&request, &ticket, &measured).await??;
         }

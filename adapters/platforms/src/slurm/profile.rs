@@ -31,6 +31,7 @@ const QOS_TRIED_MAX: usize = 6;
 const QOS_WORDS: &[&str] = &["qos", "quality of service"];
 /// The most refusals with different texts that the operator is shown.
 const REFUSALS_SHOWN_MAX: usize = 3;
+const SEPARATOR: &str = "; in another form: ";
 /// The pause after a measurement in which the site refused every trial.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 const CLUSTER_AGE_MAX: Duration = Duration::from_secs(60);
@@ -122,8 +123,6 @@ fn mentions(refusal: &AdapterError, words: &[&str]) -> bool {
 
 /// Adds the text of a later trial's refusal. The first may be about a form that the site forbids, and hide the real cause.
 fn add_refusal(first: &mut AdapterError, later: &AdapterError) {
-    const SEPARATOR: &str = "; in another form: ";
-
     let detail = &mut first.reason.detail;
     for text in later.reason.detail.split(SEPARATOR) {
         if !detail.contains(text) && detail.split(SEPARATOR).count() < REFUSALS_SHOWN_MAX {
@@ -180,6 +179,15 @@ impl Profiles {
     /// The current profile, without a request to Slurm.
     pub fn of(&self, pool: &str, options: &JobOptions) -> Profile {
         self.last(pool, options).map(|last| last.profile).unwrap_or_default()
+    }
+
+    /// If Slurm has refused every trial, adds what it said about the other forms to its `refusal` of a job.
+    pub fn explain(&self, pool: &str, options: &JobOptions, mut refusal: AdapterError) -> AdapterError {
+        let of_trials = self.last(pool, options).and_then(|last| last.refusal).unwrap_or_default();
+        if let Some(start) = of_trials.find(SEPARATOR) {
+            refusal.reason.detail.push_str(&of_trials[start..]);
+        }
+        refusal
     }
 
     /// Notes that Slurm has accepted a job, so an earlier refusal of all trials no longer applies.

@@ -162,6 +162,9 @@ async fn where_jobs_need_several_nodes_a_deletion_takes_them_and_a_smaller_task_
 async fn a_forbidden_form_does_not_hide_why_the_allowed_one_is_refused() {
     let cluster = Cluster::open("case $* in *--mem=*) refuse 'no --mem' ;; *) refuse 'no such feature' ;; esac").await;
     timing::until!(cluster.adapter.health().await.notes.concat().contains("no such feature"), "the warning");
+
+    let refusal = cluster.submit(cluster.run().await).await.unwrap_err();
+    assert!(refusal.reason.detail.contains("no such feature"), "{refusal}");
 }
 
 #[tokio::test]
