@@ -162,7 +162,7 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh
 	$(wildcard scripts/backends/kubelet/*.sh) node/workloads/tasks/src/service/environments/build.sh \
 	node/workloads/tasks/src/service/environments/build/activate.sh \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh scripts/ring.sh scripts/ci/busy.sh scripts/deny.sh scripts/syft.sh
-LINTED_PYTHON := node/workloads/tasks/src/service/environments/build tests/marathon tests/recovery tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/places tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/without-sha.py scripts/bench-environment.py scripts/compare-environments.py tests/counterparts/chat tests/packages/helm adapters/tests/adapters/local_sandbox
+LINTED_PYTHON := node/workloads/tasks/src/service/environments tests/marathon tests/recovery tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/places tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/without-sha.py scripts/bench-environment.py scripts/compare-environments.py tests/counterparts/chat tests/packages/helm adapters/tests/adapters/local_sandbox
 
 quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, without compiling the product
 	@scripts/setup.sh lint
@@ -187,6 +187,7 @@ check-scripts:
 		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples tests/marathon tests/recovery \
 		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ tests/machines scripts/backends/kubelet scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/without-sha.py scripts/bench-environment.py scripts/compare-environments.py tests/packages/helm
 	python3 -B -m unittest discover scripts/ci
+	python3 -B -m unittest discover node/workloads/tasks/src/service/environments
 check-portal:
 	cd portal && npm run typecheck && npx eslint .
 

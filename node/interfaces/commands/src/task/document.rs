@@ -1,5 +1,6 @@
 //! Reads task documents from files and validates them against the federation's dictionary.
 
+use super::files::export_advice;
 use super::work::WorkArgs;
 use crate::exit::CliError;
 use crate::output::{self, print};
@@ -138,6 +139,12 @@ async fn field_errors(source: &str, parsed: &mut ParsedTask, context: &Context) 
 
     let mut errors = checked.err().unwrap_or_default();
     errors.extend(check_sweep(&parsed.document).err());
+    if let Some(advice) = parsed.document.job.environment.as_deref().and_then(export_advice)
+        && let Some(error) = errors.iter_mut().find(|error| error.field == "environment.file")
+    {
+        error.message = advice;
+    }
+
     if dictionary::published().is_none() {
         let own_codes = unknown_chip_codes(&parsed.document);
         let may_be_published = |error: &FieldError| {

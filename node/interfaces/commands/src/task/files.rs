@@ -26,7 +26,7 @@ pub(crate) use checkout::Checkout;
 pub(crate) use dataset::{download_folder, prepare_folder};
 pub(crate) use download::{check_target, fetch_archive, fetch_outputs, fetch_outputs_since, fetch_results, is_stdout};
 pub(crate) use download::{lost_copy, names_for, repairing};
-pub(crate) use environment::usual_file;
+pub(crate) use environment::{export_advice, usual_file};
 pub(crate) use for_sdk::serve_sdk;
 pub(crate) use inputs::{LinkArgs, read_inputs};
 pub(crate) use metrics::metrics_warning;

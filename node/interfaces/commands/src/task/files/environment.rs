@@ -15,6 +15,21 @@ use std::path::{Path, PathBuf};
 const USUAL_FILES: [&str; 6] =
     ["uv.lock", "poetry.lock", "environment.yml", "environment.yaml", "requirements.txt", "pyproject.toml"];
 
+/// The files of tools that builds do not run: the tool, and its command that exports the locked versions.
+const OTHER_TOOLS: [(&[&str], &str, &str); 3] = [
+    (&["pixi.toml", "pixi.lock"], "pixi", "pixi workspace export conda-environment --from-lockfile environment.yml"),
+    (&["pdm.lock"], "PDM", "pdm export -o requirements.txt"),
+    (&["Pipfile", "Pipfile.lock"], "Pipenv", "pipenv requirements > requirements.txt"),
+];
+
+/// The cause and the remedy, if only such a tool reads the environment's file.
+pub(crate) fn export_advice(environment: &Environment) -> Option<String> {
+    let name = Path::new(environment.file.as_deref()?).file_name()?.to_str()?;
+    let (_, tool, command) = OTHER_TOOLS.into_iter().find(|(names, ..)| names.contains(&name))?;
+
+    Some(format!("only {tool} reads {name}, and builds do not run it; run `{command}`, and name that file"))
+}
+
 /// The file in `folder` that describes an environment, if there is one.
 pub(crate) fn usual_file(folder: &Path) -> Option<&'static str> {
     let lists_packages = |name: &str| name != "pyproject.toml" || text_of(&folder.join(name)).contains("dependencies");
@@ -33,6 +48,9 @@ pub(super) fn add_inputs(
     let others = spec.inputs.iter().map(|input| &input.path).chain(job.mounted_paths());
     let replaced: Vec<PathBuf> = others.filter(|path| *path != ".").map(PathBuf::from).collect();
     let Some(environment) = job.environment.as_deref_mut() else { return Ok(None) };
+    if let Some(advice) = export_advice(environment) {
+        return Err(CliError::usage(format!("environment: {advice}")));
+    }
 
     let is_uploaded = |name: &str| {
         spec.inputs.iter().any(|input| input.path == name && input.from.is_none())
@@ -228,6 +246,32 @@ mod tests {
         let error = try_to_send(&files, &format!("{with_login} }}")).unwrap_err();
         assert!(error.to_string().contains(".netrc, but credentials are not sent"), "{error}");
         assert!(sent(&files, &format!("{with_login}, inputs: [.netrc] }}")).0.contains(&".netrc".to_owned()));
+    }
+
+    #[test]
+    fn a_list_brings_the_version_of_python_above_it() {
+        let files = [("job/envs/a.txt", "six"), ("job/.python-version", "3.13"), (".python-version", "3.9")];
+
+        assert_eq!(sent(&files, "environment: envs/a.txt").0, [".python-version", "envs/a.txt"]);
+    }
+
+    #[test]
+    fn another_tools_file_is_refused_with_the_command_that_exports_it() {
+        let error = try_to_send(&[("job/lab/pixi.toml", "")], "environment: lab/pixi.toml").unwrap_err().to_string();
+
+        assert!(error.contains("only pixi reads pixi.toml") && error.contains("--from-lockfile"), "{error}");
+    }
+
+    #[test]
+    fn a_lock_fixes_no_branch_of_a_setup_file() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("setup.py"), "install_requires=['a @ git+https://h/a@dev']").unwrap();
+        std::fs::write(dir.path().join("uv.lock"), "").unwrap();
+        let branches = |name: &str| {
+            ProjectFiles::find(&dir.path().join(name), true, dir.path(), None, BTreeSet::new()).references.len()
+        };
+
+        assert_eq!((branches("setup.py"), branches("uv.lock")), (1, 0));
     }
 
     #[test]

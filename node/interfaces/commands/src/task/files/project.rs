@@ -13,7 +13,7 @@ use std::path::{Component, Path, PathBuf};
 use std::process::{Command, Stdio};
 
 const METADATA: [&str; 3] = ["pyproject.toml", "setup.py", "setup.cfg"];
-const SETTINGS: [&str; 4] = ["uv.toml", "poetry.toml", ".condarc", ".mambarc"];
+const SETTINGS: [&str; 5] = ["uv.toml", "poetry.toml", ".condarc", ".mambarc", ".python-version"];
 const LOCKS: [&str; 2] = ["uv.lock", "poetry.lock"];
 /// The starts of the keys of uv's and pip's settings that name local paths.
 const PATH_SETTINGS: [&str; 4] = ["find-links", "constraint", "override", "requirement"];
@@ -75,7 +75,9 @@ impl ProjectFiles {
             existing(project, &LOCKS).iter().for_each(|lock| found.add_list(lock));
         }
 
-        if found.sent.iter().any(|path| LOCKS.contains(&name_of(path).as_str())) {
+        // pip installs a setup.py, and reads no lock.
+        let has_lock = found.sent.iter().any(|path| LOCKS.contains(&name_of(path).as_str()));
+        if has_lock && !file.ends_with("setup.py") {
             found.references.clear();
         }
         found

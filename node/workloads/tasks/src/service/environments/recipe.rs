@@ -26,7 +26,7 @@ pub(super) const PREVIOUS_FOLDER: &str = ".causeway-previous";
 const CODE_BYTES_MAX: u64 = 16 << 20;
 
 const BOOTSTRAP: &str = include_str!("build.sh");
-const MODULES: [(&str, &str); 11] = [
+const MODULES: [(&str, &str); 12] = [
     ("__main__.py", include_str!("build/__main__.py")),
     ("activation.py", include_str!("build/activation.py")),
     ("cache.py", include_str!("build/cache.py")),
@@ -37,6 +37,7 @@ const MODULES: [(&str, &str); 11] = [
     ("install.py", include_str!("build/install.py")),
     ("interpreter.py", include_str!("build/interpreter.py")),
     ("project.py", include_str!("build/project.py")),
+    ("pyproject.py", include_str!("build/pyproject.py")),
     ("scripts.py", include_str!("build/scripts.py")),
 ];
 /// The program fills most of the command's size limit, so a variable has its settings, and the files that it

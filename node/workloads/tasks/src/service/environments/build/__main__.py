@@ -46,7 +46,7 @@ def main():
     interpreter.describe_chips()
     cache.restore()
 
-    uses_machine = interpreter.create()
+    uses_machine = interpreter.create(project)
     os.makedirs(BIN, exist_ok=True)
     # A run with chips returns the files that it leaves behind, except in caches.
     write(PREFIX + "/CACHEDIR.TAG", "Signature: 8a477f597d28d172789f06886806bc55\n")

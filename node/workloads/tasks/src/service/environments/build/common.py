@@ -124,3 +124,9 @@ def distributions(prefix=PREFIX):
 
 def normalised(name):
     return re.sub(r"[-_.]+", "-", name).lower()
+
+
+# The lock that `conda list --explicit` writes has the name of a list for pip.
+IS_EXPLICIT = bool(re.search(r"^@EXPLICIT\s*$", read(FILE), re.M))
+if IS_EXPLICIT:
+    SETTINGS["kind"] = "conda"

@@ -25,6 +25,7 @@ from common import (
     warn,
 )
 from interpreter import find_uv
+from pyproject import find_table, has_table
 
 LOCKS = ["uv.lock", "poetry.lock", "pdm.lock", "Pipfile.lock", "pixi.lock", "conda-lock.yml", "pylock.toml"]
 # The tables of pyproject.toml with which only one tool finds packages.
@@ -35,7 +36,10 @@ TABLES = {
     "poetry": r"tool\.poetry\.(?:dependencies|source)",
     "uv": r"tool\.uv\.(?:sources|index)",
 }
-EXPORTS = {"pixi": "pixi workspace export conda-environment environment.yml", "pdm": "pdm export -o requirements.txt"}
+EXPORTS = {
+    "pixi": "pixi workspace export conda-environment --from-lockfile environment.yml",
+    "pdm": "pdm export -o requirements.txt",
+}
 # How pip and uv report a local path that is absent.
 MISSING_FILE = r"No such file|not found at|File not found|does not exist|not appear to be a Python|is not installable"
 # How uv reports a line that only pip understands, such as `-e git+https://…`.
@@ -47,11 +51,6 @@ class InstallError(BuildError):
         advice = "; if a local file is missing, add it to `environment.inputs`"
         super().__init__("the packages could not be installed" + (advice if re.search(MISSING_FILE, output) else ""))
         self.output = output
-
-
-def has_table(name):
-    pattern = r"^\s*\[+%s[].]" % re.escape(name)
-    return bool(re.search(pattern, read(FOLDER + "/pyproject.toml"), re.M))
 
 
 def choose_tool():
@@ -74,7 +73,7 @@ def choose_tool():
 
     # With its own lock, the tool installs what it does at home.
     if SETTINGS["kind"] == "project" and tool + ".lock" not in present:
-        refuse_other_tables(tool)
+        refuse_other_tools(tool, present)
 
     for lock in present:
         if lock not in (name, tool + ".lock"):
@@ -82,15 +81,17 @@ def choose_tool():
     return tool
 
 
-def refuse_other_tables(tool):
+def refuse_other_tools(tool, locks):
     for owner, pattern in TABLES.items():
-        found = re.search(r"^\s*\[+(%s)[].]" % pattern, read(FOLDER + "/pyproject.toml"), re.M)
+        table = find_table(pattern)
+        found = "[%s]" % table if table else None
+        if not found and owner in EXPORTS and owner + ".lock" in locks:
+            found = owner + ".lock"
+
         # `uv pip` reads uv's tables too.
         if found and owner != tool and (owner, tool) != ("uv", "pip"):
             remedy = "run `%s`, and name that file" % EXPORTS[owner] if owner in EXPORTS else "name the project's lock"
-            raise BuildError(
-                "only %s reads [%s], but %s would install the project; %s" % (owner, found[1], tool, remedy)
-            )
+            raise BuildError("only %s reads %s, but %s would install the project; %s" % (owner, found, tool, remedy))
 
 
 def call(command, folder):

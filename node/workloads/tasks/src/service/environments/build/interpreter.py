@@ -9,11 +9,13 @@ import shutil
 import subprocess
 import sys
 
+import pyproject
 from common import (
     BIN,
     CONDA,
     FILE,
     FOLDER,
+    IS_EXPLICIT,
     OWN_PYTHON,
     PREFIX,
     PYTHON,
@@ -39,6 +41,7 @@ VERSIONS = ["3.12", "3.11", "3.13", "3.10", "3.14", "3.15", "3.9"]
 CUDA_VERSIONS = {11: "11.8", 12: "12.9", 13: "13.0"}
 # The first driver of each.
 CUDA_DRIVERS = {11: "450.80.02", 12: "525.60.13", 13: "580.65.06"}
+QUOTED = r"""["'](.*?)["']"""
 STUB_MARKER = "CAUSEWAY_STUB"
 USER_SITE_HOOK = (
     "import os, site; user = site.getusersitepackages(); "
@@ -73,6 +76,9 @@ def find_uv(python):
 
 def satisfies(version, specifiers):
     """Compares a version with specifiers such as `>=3.10,<3.13`, to as many parts as both have."""
+    if "|" in specifiers:
+        return any(satisfies(version, one) for one in re.split(r"\|+", specifiers))
+
     tests = {"==": operator.eq, "!=": operator.ne, ">=": operator.ge, "<=": operator.le, ">": operator.ge}
     parts = [int(part) for part in version.split(".")]
 
@@ -88,18 +94,36 @@ def satisfies(version, specifiers):
     return True
 
 
-def wanted_python():
-    """Returns the specifiers that the interpreter must satisfy, and a version that does."""
-    pinned = re.search(r"3\.\d+(\.\d+)?", SETTINGS["python"] or read(os.path.join(FOLDER, ".python-version")))
-    if pinned:
-        return "==" + pinned.group(), pinned.group()
+def required_python():
+    """The specifiers of pyproject.toml or setup.py. Poetry's may have alternatives, with `||` between them."""
+    entries = pyproject.entries()
+    value = entries.get("project.requires-python") or entries.get("tool.poetry.dependencies.python")
+    found = re.match(QUOTED, value or "") or re.search(r"\bpython_requires\s*=\s*" + QUOTED, read(FOLDER + "/setup.py"))
 
-    # The forms of pyproject.toml, Poetry and setup.py. A formatter's `python = "3.9"` is none of them.
-    pattern = r"""(?:^requires-python|^python(?= *= *["'][<>=^~])|\bpython_requires)\s*=\s*["'](.*?)["']"""
-    required = re.search(pattern, read(FOLDER + "/pyproject.toml") + read(FOLDER + "/setup.py"), re.M)
-    specifiers = required.group(1) if required else ""
-    specifiers = re.sub(r"~\s*(?=\d)", "==", specifiers.replace("^", ">="))
-    return specifiers, next((version for version in VERSIONS if satisfies(version, specifiers)), VERSIONS[0])
+    specifiers = found[1].replace("^", ">=") if found else ""
+    return re.sub(r"(?:~|^|(?<=\|))\s*(?=\d)", "==", specifiers)
+
+
+def pinned_python(specifiers):
+    """The version in the nearest .python-version. One above the project may be meant for another project."""
+    for folder in ancestors(FILE):
+        found = re.search(r"^[^#\n]*?(?<![\d.])(3\.\d+(\.\d+)?)", read(folder + "/.python-version"), re.M)
+        if found and (folder == FOLDER or satisfies(found[1], specifiers)):
+            return found[1]
+    return None
+
+
+def wanted_python(project):
+    """Returns the specifiers that the interpreter must satisfy, and a version that does."""
+    specifiers = required_python()
+    # A plain list adds to the packages of its image, which another Python would lose.
+    adds_to_image = SETTINGS["has_image"] and not project.needs_code()
+    pinned = SETTINGS["python"] or (not adds_to_image and pinned_python(specifiers))
+    if pinned:
+        return "==" + pinned, pinned
+
+    versions = re.findall(r"==\s*(3\.\d+\.\d+)", specifiers) + VERSIONS
+    return specifiers, next((version for version in versions if satisfies(version, specifiers)), VERSIONS[0])
 
 
 def install_python(version):
@@ -202,17 +226,17 @@ def create_from_conda_file():
         text = re.sub(r"^(dependencies:.*\n(?:\s*(?:#.*)?\n)*)( *)-", item, text, flags=re.M)
     write(FILE, text)
 
-    command = ["create", "-y"] if os.path.basename(CONDA) == "micromamba" else ["env", "create"]
-    run("conda could not install the packages", CONDA, *command, *CONDA_QUIET, "-p", PREFIX, "-f", FILE)
+    command = ["create", "-y"] if IS_EXPLICIT or os.path.basename(CONDA) == "micromamba" else ["env", "create"]
+    run("conda could not install the packages", CONDA, *command, *CONDA_QUIET, "-p", PREFIX, "--file", FILE)
 
 
-def create():
+def create(project):
     """Creates the environment. Returns whether it depends on this machine's Python."""
     if SETTINGS["kind"] == "conda":
         create_from_conda_file()
         return False
 
-    specifiers, version = wanted_python()
+    specifiers, version = wanted_python(project)
     own_fits = bool(OWN_PYTHON) and satisfies(platform.python_version(), specifiers)
     if not (own_fits and SETTINGS["has_image"]) and install_python(version):
         return False

@@ -157,7 +157,7 @@ class Project:
             "build": uuid.uuid4().hex,
             "folder": SETTINGS["folder"],
             "workdir": os.path.relpath(self.workdir, TOP),
-            "generated": self.keep_files(roots),
+            "generated": self.keep_files(site, roots),
         }
         hook = SETTINGS["project_hook"]
         write(os.path.join(site, HOOK + ".py"), hook.replace("FACTS = {}", "FACTS = %r" % facts))
@@ -165,17 +165,21 @@ class Project:
         guessed = "; {0}.add_path('src'); {0}.add_path('.')" if is_guessed else ""
         write(site + "/causeway-project.pth", ("import {0}; {0}.add_generated()" + guessed + "\n").format(HOOK))
 
-    def keep_files(self, roots):
+    def keep_files(self, site, roots):
         """Keeps the files of editable projects that runs do not bring.
 
         Returns those that belong among a run's code, each with the digest of the file that it replaces, if any.
         """
         folders = {folder for path in self.code for folder in ancestors(path)}
         generated = {}
+        # Only `setup.py develop` reads the metadata among the code. Each run would report it as new files.
+        needs_egg_info = bool(glob.glob(site + "/*.egg-link"))
 
         for path in sorted(files_below(TOP, SKIPPED)):
             root = max((root for root in roots if is_within(path, root)), key=len, default=None)
             if not root or not os.path.isfile(path) or path.endswith((".o", ".lock")):
+                continue
+            if os.path.dirname(path).endswith(".egg-info") and not needs_egg_info:
                 continue
 
             original = self.digests.get(path)
