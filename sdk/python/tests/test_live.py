@@ -237,6 +237,11 @@ def test_without_the_program_only_a_folder_cannot_be_sent(client, tmp_path, monk
     with pytest.raises(CausewayError, match="on PATH"):
         client.submit({**document, "workdir": tmp_path})
 
+    # Without its folder, the installer would take a public package of that name.
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(CausewayError, match="on PATH"):
+        client.submit({**document, "environment": {"packages": ["lab"]}, "env": {"PIP_FIND_LINKS": "back"}})
+
 
 def test_a_volume_keeps_files_between_tasks(client):
     assert client.volumes.create("kept", 0.5, dry_run=True).size_bytes == 1 << 29

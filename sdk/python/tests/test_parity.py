@@ -89,6 +89,17 @@ def test_the_workdir_is_what_git_sees_with_its_times(user, caplog):
         user.submit(document, idempotency_key=key)
 
 
+@pytest.mark.parametrize("files", [{"workdir": "."}, {"inputs": ["new.py"]}])
+def test_a_file_that_git_does_not_track_makes_the_commit_dirty(user, files):
+    shell("git init -q lab; git -C lab -c user.name=a -c user.email=a@example.org commit -qm a --allow-empty")
+    os.chdir("lab")
+    shell("echo new > new.py")
+    task = user.submit({"name": "dirty", "run": "true", **files})
+
+    with Client() as client:
+        assert client.row(client.wait(task, timeout=120)).git_commit == shell("git rev-parse HEAD").strip() + "-dirty"
+
+
 def test_named_inputs_are_sent_with_their_contents(user):
     shell(r"""git init -q; printf '*\n.env\n' > .gitignore; mkdir -p cache/blobs cache/main raw work/data; cd work
         echo w > ../cache/blobs/1f; ln -s ../blobs/1f ../cache/main/model; echo r > ../raw/a; ln -s ../raw link

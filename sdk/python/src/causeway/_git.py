@@ -1,4 +1,4 @@
-"""Finds the Git commit of the folder from which a task is submitted."""
+"""Finds the Git commit of the folder from which a task is submitted without the `causeway` program."""
 
 import os
 import re
@@ -6,14 +6,15 @@ import subprocess
 from pathlib import Path
 
 
-def git_commit(folder: Path) -> str | None:
-    """The commit that `folder` is at. It ends in `-dirty` if tracked files in the folder differ from it."""
+def git_commit(folder: Path, sent: list[str]) -> str | None:
+    """The commit that `folder` is at. It ends in `-dirty` if a tracked file differs, or a `sent` one is not tracked."""
     commit = _git(folder, "rev-parse", "--verify", "--quiet", "HEAD")
     if not re.fullmatch("[0-9a-f]+", commit):
         return None
 
     changes = _git(folder, "--no-optional-locks", "status", "--porcelain", "--untracked-files=no", "--", ".")
-    return commit + "-dirty" if changes else commit
+    new = sent and _git(folder, "--literal-pathspecs", "ls-files", "--others", "--exclude-standard", "--", *sent)
+    return commit + "-dirty" if changes or new else commit
 
 
 def _git(folder: Path, *arguments: str) -> str:

@@ -16,6 +16,7 @@ from typing import Self
 
 from . import _chunks, _program
 from ._earlier import fetched_checkpoints
+from ._git import git_commit
 from ._http import Connection
 from ._portable import has_windows_line_ends, mode_of
 from ._program import Sender
@@ -24,6 +25,8 @@ from .errors import CausewayError
 from .models import Json
 
 LINE_ENDS = "scripts with Windows line ends (CRLF) will fail on Linux; save them with LF"
+# Such variables may name local files, which the program then sends to the build.
+INSTALLER_PREFIXES = ("PIP_", "UV_", "POETRY_", "CONDA", "MAMBA", "NETRC")
 
 
 @dataclass(frozen=True)
@@ -48,7 +51,7 @@ class Inputs:
         self._large: dict[str, _chunks.ChunkedFile] = {}
         self._sender: Sender | None = None
         self.index = ""
-        self.code_folder = self._base
+        self.git_commit: str | None = None
 
     def __enter__(self) -> Self:
         return self
@@ -66,15 +69,17 @@ class Inputs:
         """
         expanded = expand_sources(document)
         workdir = expanded.pop("workdir", None)
-        self.code_folder = self._locate(workdir or ".").resolve()
 
         if not workdir and not self._needs_program(expanded):
             try:
-                return {**expanded, "inputs": [self._file(entry) for entry in expanded["inputs"]]}
+                files = [self._file(entry) for entry in expanded["inputs"]]
             except OSError as error:
                 raise CausewayError(f"cannot read an input: {error}") from error
 
-        left_out = fetched_checkpoints(self.code_folder, document, fresh) if workdir else []
+            self.git_commit = git_commit(self._base, [file["path"] for file in files if "digest" in file])
+            return {**expanded, "inputs": files}
+
+        left_out = fetched_checkpoints(self._locate(workdir).resolve(), document, fresh) if workdir else []
         self._sender = Sender(self._connection)
         reply = self._sender.request(
             "task",
@@ -86,6 +91,7 @@ class Inputs:
         )
 
         self.index = reply["index"]
+        self.git_commit = reply["git_commit"]
         return dict(reply["document"])
 
     def dataset(self, source: Path) -> Json:
@@ -138,7 +144,9 @@ class Inputs:
             return True
 
         variables = {**document.get("env", {}), **environment.get("env", {})} if environment else {}
-        if any(self._locate(value).is_file() for name, value in variables.items() if name.endswith("_CONFIG_FILE")):
+        values = " ".join(value for name, value in variables.items() if name.startswith(INSTALLER_PREFIXES))
+        words = [word.removeprefix("$PWD/") for word in values.replace(",", " ").split()]
+        if any(not os.path.isabs(word) and os.path.exists(self._base / word) for word in words):
             return True
 
         sources = [entry["from"] for entry in document["inputs"] if not entry.get("from", REMOTE[0]).startswith(REMOTE)]

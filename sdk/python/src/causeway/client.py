@@ -21,7 +21,6 @@ from ._chips import Chips
 from ._chunks import CHUNKED_BYTES_MIN
 from ._datasets import DatasetCalls, warn_of_unpurged
 from ._extension import Extension
-from ._git import git_commit
 from ._http import Connection, Outage
 from ._inputs import Inputs
 from ._login import forget_login, new_token, save_login
@@ -192,8 +191,8 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             inputs.upload()
 
         headers = {"Idempotency-Key": idempotency_key or uuid.uuid4().hex}
-        if commit := git_commit(inputs.code_folder):
-            headers["X-Git-Commit"] = commit
+        if inputs.git_commit:
+            headers["X-Git-Commit"] = inputs.git_commit
 
         def post(terms: Json) -> Task:
             return Task.parse(call("POST", "/v1/tasks", json=resolved, headers=headers, params=params | terms))

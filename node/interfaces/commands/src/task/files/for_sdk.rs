@@ -9,6 +9,7 @@ use super::saved::{EarlierFiles, SdkRules};
 use crate::Context;
 use crate::exit::{CliError, Exit};
 use crate::output::print;
+use crate::task::git::commit_of;
 use cpi::task::TaskDocument;
 use data_encoding::BASE64;
 use node_api::datasets::NewDataset;
@@ -37,7 +38,7 @@ enum Request {
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Reply<'a> {
-    Task { document: &'a TaskDocument, index: String },
+    Task { document: &'a TaskDocument, index: String, git_commit: Option<String> },
     Dataset(&'a NewDataset),
     Uploaded {},
     Problem(&'a Problem),
@@ -68,13 +69,16 @@ async fn exchange(context: &Context) -> Result<(), CliError> {
     let inputs = match request {
         Request::Task { mut document, base, follow_links, rules, planned_index } => {
             let earlier = EarlierFiles::for_sdk(&document, rules);
+            let code_folder = base.join(document.job.workdir.as_deref().unwrap_or_default());
             let mut inputs = read_inputs_in(&mut document, base, true, LinkArgs { follow_links }, earlier, output)?;
+            let git_commit = commit_of(&code_folder, &|path| inputs.sends_as_code(&document, path));
             if let Some(index) = planned_index.filter(|_| inputs.index_bytes().is_some()) {
                 inputs.set_index(&mut document, BASE64.decode(index.as_bytes()).map_err(anyhow::Error::new)?);
             }
             inputs.use_list_names(&client, &mut document).await;
 
-            send(&Reply::Task { document: &document, index: BASE64.encode(inputs.index_bytes().unwrap_or_default()) })?;
+            let index = BASE64.encode(inputs.index_bytes().unwrap_or_default());
+            send(&Reply::Task { document: &document, index, git_commit })?;
             inputs
         }
         Request::Dataset { source, follow_links } => {
