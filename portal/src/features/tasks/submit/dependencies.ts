@@ -11,7 +11,7 @@ const USUAL_FILES = [
   'requirements.txt',
   'pyproject.toml',
 ];
-const SETTINGS = ['uv.toml', 'poetry.toml', '.condarc'];
+const SETTINGS = ['uv.toml', 'poetry.toml', '.condarc', '.python-version'];
 const METADATA = ['pyproject.toml', 'setup.py', 'setup.cfg', '.python-version'];
 const LOCKS = ['uv.lock', 'poetry.lock'];
 
