@@ -69,6 +69,15 @@ def test_a_failed_task_raises_and_keeps_its_outputs(client, tmp_path):
     assert client.outputs(task, tmp_path) == [tmp_path / "report"]
 
 
+def test_a_failed_build_raises_with_its_cause(client):
+    offline = {"PIP_NO_INDEX": "1", "CONDA_OFFLINE": "true", "UV_PYTHON_DOWNLOADS": "never"}
+    environment = {"setup": "echo no compiler; false", "env": offline, "cpu": 1, "memory": "512M", "storage": "200M"}
+    task = client.submit({"name": "unbuilt", "run": "true", "environment": environment})
+
+    with pytest.raises(TaskFailed, match="no compiler"):
+        client.wait(task, timeout=120)
+
+
 def test_a_later_program_logs_in_and_finds_the_best_run(client, tmp_path, monkeypatch):
     run = """echo "{\\"loss\\": $((5 - CAUSEWAY_ARRAY_INDEX))}" > metrics.json"""
     array = client.submit({"name": "sweep", "run": run, "outputs": ["metrics.json"], "array": "0-1"})

@@ -304,6 +304,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         began = time.monotonic()
         deadline, next_poll = math.inf if timeout is None else began + timeout, CHECKPOINT_POLL_SECONDS
         reported: set[str] = set()
+        build = task.environment_build if isinstance(task, Task) else None
         while not (task := self._get_by(task, deadline)).ended:
             waited = time.monotonic() - began
             if waited >= next_poll:
@@ -314,7 +315,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             time.sleep(min(0.05 + waited / 10, 2.0))
         self._reported[task.id] = self._report(task, reported)
         if check and task.state != "succeeded":
-            raise TaskFailed(task, self._last_lines(task))
+            raise TaskFailed(task, self._last_lines(task) or self._last_lines_of_build(task, build))
         return task
 
     def attach(self, task: Task | str, folder: str | os.PathLike[str] = ".", *, tail: int = 100) -> list[Path]:
@@ -548,6 +549,13 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
                 for text in _decoded(self.log_entries(task, tail=FAILURE_LINES)):
                     end = (end + text)[-FAILURE_CHARS_MAX:]
                 return end
+        return ""
+
+    def _last_lines_of_build(self, task: Task, build: str | None) -> str:
+        """A task that has failed with its environment's build has no log of its own."""
+        if build and task.reason and task.reason.code == "dependency_failed":
+            with suppress(CausewayError):
+                return self._last_lines(self.get(build))
         return ""
 
     def _get_by(self, task: Task | str, deadline: float) -> Task:
