@@ -175,6 +175,7 @@ impl Provider {
         let mut closest: Option<Refusal> = None;
         let mut best: Option<Fit> = None;
         let mut too_expensive = Vec::new();
+        let mut has_lasting_refusal = false;
         for target in targets.iter().take(TARGETS_MAX) {
             if best.as_ref().is_some_and(|best| best.target.variant != target.variant) {
                 continue;
@@ -202,8 +203,9 @@ impl Provider {
                     }
                 }
                 Err(refusal) => {
-                    if wanted.commit && refusal.reason.code == ReasonCode::BudgetExceeded && self.credit.has_pools() {
-                        too_expensive.push(target);
+                    match refusal.reason.code {
+                        ReasonCode::BudgetExceeded => too_expensive.extend(wanted.commit.then_some(target)),
+                        code => has_lasting_refusal |= !code.is_retryable(),
                     }
                     let further = |c: &Refusal| refusal.reason.code.precedence() > c.reason.code.precedence();
                     if closest.as_ref().is_none_or(further) {
@@ -213,8 +215,12 @@ impl Provider {
             }
         }
         // A direct commit is limited to the cheapest pool's price. `Contended` makes the origin request an offer.
+        if best.is_none() && has_lasting_refusal && !too_expensive.is_empty() {
+            return Err(refuse(ReasonCode::Contended, "a pool refuses the task, and the others have another price"));
+        }
         if best
             .as_ref()
+            .filter(|_| self.credit.has_pools())
             .is_some_and(|best| too_expensive.iter().any(|other| self.has_better_credit(other, &best.target)))
         {
             return Err(refuse(ReasonCode::Contended, "a pool with a better credit score has another price"));

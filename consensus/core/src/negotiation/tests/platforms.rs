@@ -98,6 +98,17 @@ fn a_task_over_a_limit_gets_no_offer_and_fails_if_no_other_pool_exists() {
 }
 
 #[test]
+fn a_task_that_the_cheapest_pool_refuses_runs_in_a_more_expensive_one() {
+    let mut net = net(1, &["p", "q"], true);
+    net.nodes[1].pools[1].spec.price.cpu_core_hour_micro *= 5;
+    net.feed(1, Input::Pools(net.nodes[1].pools.clone()));
+    limit(&mut net, 1, unisolated());
+    net.gossip();
+
+    assert_eq!(submit(&mut net, &task()), Some((1, "q".to_owned())));
+}
+
+#[test]
 fn a_task_at_the_limits_is_accepted() {
     let mut net = net(1, &["p"], false);
     let (runtime_ms_max, ranks_max) = (Some(3_600_000), Some(1));
