@@ -8153,6 +8153,7 @@ export interface components {
 			expires_at?: string | null;
 			fetched: boolean;
 			kind: components["schemas"]["ResultKind"];
+			lost: boolean;
 		};
 		ResultsView: {
 			checkpoint_in: string[];

@@ -23,5 +23,6 @@ async fn a_damaged_only_copy_is_named_by_its_download_by_an_alert_and_by_doctor(
     assert!(error.contains("the stored copy is damaged"), "{error}");
 
     ring.wait_for_output(0, "alert list -o json", "results_lost").await;
+    ring.wait_for(0, &format!("/v1/tasks/{id}/results"), |results| results["parts"][0]["lost"] == true).await;
     ring.wait_for_output(0, "doctor -o json", &format!("{id} (fragile)")).await;
 }

@@ -184,6 +184,8 @@ pub struct ResultPartView {
     pub kind: ResultKind,
     /// Whether the task's owner has downloaded all of them.
     pub fetched: bool,
+    /// Whether some of them have no whole copy in any region.
+    pub lost: bool,
     /// When they are deleted; RFC 3339 UTC. Null before the task's end, and while they wait for their download.
     pub expires_at: Option<String>,
 }

@@ -151,6 +151,14 @@ pub async fn run(command: ResultCommand, context: &Context) -> Result<Exit, CliE
 fn show(output: &Output, results: &Reply<ResultsView>) -> Result<(), CliError> {
     output.one(&results.json, COPIES, "task")?;
     for part in &results.parts {
+        if part.lost {
+            output.say(format!(
+                "{}: no region has a whole copy; `causeway alert list` says what to do",
+                part.kind.in_words()
+            ));
+            continue;
+        }
+
         let fetched = if part.fetched { "downloaded" } else { "not downloaded" };
         let until = part.expires_at.as_ref().map(|at| format!(" until {at}")).unwrap_or_default();
         output.say(format!("{}: {fetched}, kept{until}", part.kind.in_words()));

@@ -199,6 +199,13 @@ fn prefers_explicit_receipt(headers: &HeaderMap) -> bool {
     lists.flat_map(|list| list.split(',')).any(|name| name.trim() == EXPLICIT_RECEIPT)
 }
 
+/// The response to a download of something that is not here, or that the caller may not read.
+fn absent(digest: ContentDigest) -> ApiError {
+    ApiError::not_found(format!("artifact {digest}")).hint(
+        "It may have expired, or been deleted or lost. For a task's file, `causeway result show TASK` says which.",
+    )
+}
+
 /// Checks whether an artifact is stored and returns its size.
 #[utoipa::path(head, path = "/v1/artifacts/{digest}", tag = "artifacts",
     params(("digest" = String, Path, description = "`sha256:` and 64 hexadecimal digits")),
@@ -234,7 +241,7 @@ pub async fn get(
 ) -> Result<Response, ApiError> {
     let digest = digest_of(&digest)?;
     let service = state.service::<Arc<Artifacts>>()?;
-    let absent = || ApiError::not_found(format!("artifact {digest}"));
+    let absent = || absent(digest);
     prove_sha256(&state, &caller, digest, DOWNLOAD_WAIT).await?;
     if !may_read(&state, &caller, &digest).await? {
         return Err(node_http::audited::hidden_if(service.size(&digest).is_some(), absent()));

@@ -464,7 +464,10 @@ impl Snapshots {
 
         let volume = self.volumes.get(&key.0, &key.1).await?;
         match request.snapshot {
-            Some(version) => drop(self.snapshot(key, version)?),
+            Some(version) if self.snapshot(key, version)?.state == "lost" => {
+                let error = ApiError::new(Code::Conflict, format!("snapshot {version} of volume {} is lost", key.1));
+                return Err(error.hint(format!("`causeway volume snapshots {}` lists the others.", key.1)));
+            }
             None if request == VolumeMove::default() => {
                 return Err(invalid("region", "name a region, a pool, a worker or a snapshot"));
             }
@@ -473,7 +476,7 @@ impl Snapshots {
                 let error = ApiError::new(Code::Conflict, format!("volume {} cannot be read: {why}", key.1));
                 return Err(error.hint("Name one of its snapshots with --snapshot. Later changes are then lost."));
             }
-            None => {}
+            _ => {}
         }
 
         if let Some(member) = request.region.as_deref().and_then(|region| self.volumes.member_named(region)) {

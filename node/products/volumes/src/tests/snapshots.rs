@@ -276,7 +276,8 @@ async fn a_move_that_fails_or_meets_a_user_leaves_the_volume_as_it_was() {
 async fn a_lost_volume_returns_only_from_a_snapshot_that_its_owner_names() {
     let (network, home, _host) = regions().await;
     home.create().await;
-    let snapshots = service(&home, &Arc::default());
+    let tasks = Arc::new(Tasks::default());
+    let snapshots = service(&home, &tasks);
     turn_off(&snapshots).await;
     snapshots.take(&key(), "ada").await.unwrap();
     settle(&snapshots).await;
@@ -286,6 +287,10 @@ async fn a_lost_volume_returns_only_from_a_snapshot_that_its_owner_names() {
         assert_eq!(snapshots.relocate(&key(), "ada", homewards(snapshot)).await.unwrap_err().code, code);
     }
 
+    tasks.0.lock().unwrap().versions[0].state = "lost".to_owned();
+    assert_eq!(snapshots.relocate(&key(), "ada", homewards(Some(1))).await.unwrap_err().code, Code::Conflict);
+
+    tasks.0.lock().unwrap().versions[0].state = "stored".to_owned();
     snapshots.relocate(&key(), "ada", homewards(Some(1))).await.unwrap();
     assert_eq!(settle(&snapshots).await, [1]);
     assert_eq!(home.stored().state, VolumeState::Ready);

@@ -57,9 +57,8 @@ pub async fn list(
     Path(digest): Path<String>,
 ) -> Result<Vec<u8>, ApiError> {
     let digest = digest_of(&digest)?;
-    let absent = || ApiError::not_found(format!("artifact {digest}"));
     prove_sha256(&state, &caller, digest, REQUEST_WAIT).await?;
-    readable_size(&state, &caller, &digest).await?.ok_or_else(absent)?;
+    readable_size(&state, &caller, &digest).await?.ok_or_else(|| super::absent(digest))?;
     let list = spawn_blocking(move || artifacts.store.list_for_client(&digest)).await;
     let list = list.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
     let list = list.map_err(|error| reads::problem(&digest.to_string(), &reads::classify(&error)))?;

@@ -1,5 +1,6 @@
 //! Shows where a task's results and checkpoint are stored, by asking the regions.
 
+use super::alerts::{CHECKPOINT_LOST, RESULTS_LOST};
 use super::{RepairError, Subject};
 use crate::checkpoints::internal;
 use crate::service::TaskService;
@@ -34,9 +35,19 @@ impl TaskService {
         let mut parts = Vec::new();
         for kind in ResultKind::ALL.into_iter().filter(|kind| fetches.of(*kind) != Fetch::Nothing) {
             let fetch = fetches.of(kind);
-            parts.push(ResultPartView { kind, fetched: fetch != Fetch::Awaited, expires_at: expires_at(fetch)? });
+            let fetched = fetch != Fetch::Awaited;
+            parts.push(ResultPartView { kind, fetched, lost: self.is_lost(id, kind), expires_at: expires_at(fetch)? });
         }
         Ok((expires_at(fetches.all())?, parts))
+    }
+
+    fn is_lost(&self, id: TaskId, kind: ResultKind) -> bool {
+        let has_fault = |fault| self.read_model().repairs().has_fault(Subject::Task(id), fault);
+        match kind {
+            ResultKind::Outputs => has_fault(RESULTS_LOST),
+            ResultKind::Checkpoint => has_fault(CHECKPOINT_LOST),
+            ResultKind::LeftBehind => false,
+        }
     }
 
     async fn fill_results_view(self: &Arc<Self>, id: TaskId, view: &mut ResultsView) -> Result<(), RepairError> {
