@@ -30,7 +30,7 @@ const ACCOUNTS_TRIED_MAX: usize = 4;
 const QOS_TRIED_MAX: usize = 6;
 const QOS_WORDS: &[&str] = &["qos", "quality of service"];
 /// The most refusals with different texts that the operator is shown.
-const REFUSALS_SHOWN_MAX: usize = 3;
+const REFUSALS_SHOWN_MAX: usize = 6;
 const SEPARATOR: &str = "; in another form: ";
 /// The pause after a measurement in which the site refused every trial.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
