@@ -149,7 +149,8 @@ const SHORT_LIVED_SPAWNS: &str = "
     capacity/supply/src/workers/backend.rs:2 capacity/supply/src/workers/monitor.rs:1 workloads/tasks/src/checkpoints/custodian.rs:2
     workloads/tasks/src/negotiation/copies.rs:1 workloads/tasks/src/negotiation/performing.rs:1 workloads/tasks/src/quotas/mod.rs:1
     workloads/tasks/src/routes/retry.rs:1 workloads/tasks/src/service/arrivals.rs:1 workloads/tasks/src/service/deferred/driver.rs:1
-    workloads/tasks/src/service/submit/mod.rs:1 workloads/tasks/src/service/storage.rs:1 workloads/tasks/src/checkpoints/archives.rs:1";
+    workloads/tasks/src/service/submit/mod.rs:1 workloads/tasks/src/service/storage.rs:1 workloads/tasks/src/checkpoints/archives.rs:1
+    workloads/tasks/src/copies/sealed/keeper.rs:1";
 
 /// A longer file has more than one job.
 const LINES_MAX: usize = 700;
