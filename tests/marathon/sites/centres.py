@@ -62,7 +62,7 @@ esac""",
 if job.min_mem_per_cpu > 3968 then return refuse("at most 3968 MB of memory per CPU") end
 if job.num_tasks == slurm.NO_VAL then return refuse("specify --ntasks") end""",
     ),
-    # CU Boulder: github.com/ResearchComputing/Documentation, docs/running-jobs/error-status-codes.md.
+    # CU Boulder: github.com/ResearchComputing/Documentation, "Alpine Job Submission Error Codes".
     "alpine": Centre(
         partitions={"amilan": "", "aa100": ""},
         gang_pool="amilan",
