@@ -19,6 +19,7 @@ use consensus_core::negotiation::{
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, Quantity};
+use cpi::task::job::JobFeatures;
 use cpi::units::DurationText;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -40,15 +41,47 @@ struct Admission {
     kind: TaskKind,
     owner: TaskOwner,
     guest: Option<Guest>,
-    needs: TaskNeeds,
+    needs: Needs,
     restrictions: TaskRestrictions,
     quote: Option<Quote>,
 }
 
 #[derive(Deserialize)]
+struct Needs {
+    features: JobFeatures,
+    stop_ms: u64,
+    result_bytes: u64,
+    is_flexible: bool,
+    has_scratch_volumes: bool,
+    booking: Option<String>,
+    pin: Option<Pin>,
+    has_fixed_site: bool,
+    host: Option<u64>,
+    confined_chips: Option<Vec<String>>,
+}
+
+impl Needs {
+    fn convert(self) -> TaskNeeds {
+        TaskNeeds {
+            features: self.features,
+            stop_ms: self.stop_ms,
+            result_bytes: self.result_bytes,
+            is_flexible: self.is_flexible,
+            has_scratch_volumes: self.has_scratch_volumes,
+            booking: self.booking,
+            pin: self.pin,
+            has_fixed_site: self.has_fixed_site,
+            host: self.host,
+            confined_chips: self.confined_chips,
+            ..TaskNeeds::default()
+        }
+    }
+}
+
+#[derive(Deserialize)]
 struct Profile {
     kind: RunKind,
-    needs: TaskNeeds,
+    needs: Needs,
     guest: Option<Guest>,
 }
 
@@ -73,7 +106,12 @@ impl From<History> for RunHistory {
 
 fn run_profile(tags: &Tags) -> Result<Option<RunProfile>, UnconvertibleTag> {
     let profile = tags.get(tags::RUN_PROFILE)?;
-    Ok(profile.map(|Profile { kind, needs, guest }| RunProfile { kind, needs, guest, ..RunProfile::default() }))
+    Ok(profile.map(|Profile { kind, needs, guest }| RunProfile {
+        kind,
+        needs: needs.convert(),
+        guest,
+        ..RunProfile::default()
+    }))
 }
 
 impl Task {
@@ -99,7 +137,7 @@ impl Task {
                 job: None,
                 owner,
                 guest,
-                needs,
+                needs: needs.convert(),
                 restrictions,
                 quote,
                 min_release: Release::BASELINE,
