@@ -82,7 +82,9 @@ async fn call(base: &str, operation: &Operation, token: Option<&str>, project: &
     }
     request = match operation.name.as_str() {
         "tasks_submit" | "tasks_plan" => request.json(&shell_task("new", "touch out", &[])),
-        "operations_begin" => request.json(&operation.about["requestBody"]["content"]["application/json"]["example"]),
+        "operations_begin" | "quotes_quote_operation" => {
+            request.json(&operation.about["requestBody"]["content"]["application/json"]["example"])
+        }
         "secrets_set" => request.json(&json!({ "value": "v" })),
         "alerts_test_notification" => request.json(&json!({ "webhook": "-" })),
         "operations_look" => request.json(&json!({})),
