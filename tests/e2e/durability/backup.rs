@@ -285,6 +285,8 @@ async fn the_only_voter_of_two_members_is_restored() {
         start(&mut ring, 0).await;
         arrives(&ring, 0, &later).await.unwrap();
         assert_eq!(status(&ring, 0).await["epoch"], epoch);
+        ring.wait_for(1, "/v1/registry", |registry| registry["epoch"] == epoch).await;
+        arrives(&ring, 1, &later).await.unwrap();
 
         ring.wait_for(0, "/v1/restore", |report| report["objects"] == "recovered").await;
         issue_version(&ring);
