@@ -368,6 +368,7 @@ const NAMES_OTHERS: &[&str] = &[
     "identifiers_revise",
     "adapters_begin_test",
     "operations_begin",
+    "quotes_quote_operation",
     "members_leave",
 ];
 
