@@ -38,14 +38,22 @@ impl TaskReadModel {
     pub async fn keep_escrowed(self: Arc<Self>, me: MemberId, members: KnownMembers) {
         let watch = CUSTODY.watch(&self.records().records);
         let mut joins = members.changes();
+        let mut seen = BTreeSet::new();
         loop {
             while members.load().len() < 2 {
                 let _ = joins.changed().await;
             }
 
+            // A short task is submitted and ends between two rounds, so no round finds it open.
+            let newest = BTreeSet::from_iter(self.ids_before(|_| true, None, ENDED_MAX));
+            let unseen = &newest - &seen;
+
             let this = self.clone();
-            let read = match spawn_blocking(move || this.update_escrowed(me)).await {
-                Ok(Ok(count)) => count,
+            let read = match spawn_blocking(move || this.update_escrowed(me, unseen)).await {
+                Ok(Ok(count)) => {
+                    seen = newest;
+                    count
+                }
                 failure => {
                     tracing::warn!(?failure, "failed to copy tasks for the escrow; will retry");
                     TASKS_MAX
@@ -57,13 +65,14 @@ impl TaskReadModel {
     }
 
     /// Returns how many tasks it has read. Blocking.
-    fn update_escrowed(&self, me: MemberId) -> Result<usize, TaskRecordsError> {
+    fn update_escrowed(&self, me: MemberId, unseen: BTreeSet<TaskId>) -> Result<usize, TaskRecordsError> {
         let tasks = self.records();
         let mut stored: BTreeMap<TaskId, TaskCopy> = ESCROWED.rows(&tasks.records).collect::<Result<_, _>>()?;
 
         let mut ids: BTreeSet<TaskId> = OPEN.rows(&tasks.records).keys().take(TASKS_MAX).collect::<Result<_, _>>()?;
         ids.extend(self.ids_before(|state| state == TaskState::Running, None, TASKS_MAX));
         ids.extend(stored.keys());
+        ids.extend(unseen);
 
         // An old task is in a backup, so the newest matter most.
         let kept: BTreeSet<TaskId> = tasks.marked_as_kept()?.into_iter().rev().take(ENDED_MAX).collect();
