@@ -182,7 +182,8 @@ test("finance sets a partner's margin and records an advance", async ({ page }) 
 test("the price list has the node's prices of each server class, and leaves out a pool without one", async ({
   page,
 }) => {
-  const pool = (await call('GET', '/v1/pools')).items.find((one) => one.classes[0]?.chip_model);
+  const { items: pools } = await call('GET', '/v1/pools');
+  const pool = pools.find((one) => one.classes[0]?.chip_model && one.cpu_core_hour_micro > 0);
   const [first] = pool.classes;
   expect(pool.unit_hour_micro[first.name]).toBe(pool.chip_hour_micro);
   expect(pool.default_hour_micro[first.name]).toBeGreaterThan(pool.chip_hour_micro);

@@ -27,6 +27,11 @@ test('a machine is provisioned in a manual pool, and deleted', async ({ page }) 
   await call('POST', '/v1/pool-form', { ...form, classes: [{ servers: '1', cores: '8', memory: '32G' }] });
   await openAs(page, 'operator', '/resources/machines');
   await page.getByRole('button', { name: 'Provision directly' }).click();
+  await page.getByLabel('Pool and server class').click();
+  await page
+    .locator('.ant-select-dropdown')
+    .getByTitle(/^racks \//)
+    .click();
   await expect(page.getByRole('dialog')).toContainText('Costs at most 4.80 CNY a day.');
   await fillDialog(page, 'Provision directly');
   const machines = page.getByRole('group', { name: 'Machines', exact: true });
