@@ -38,7 +38,7 @@ pub struct TaskPlace {
     /// City code at that time, or the registry's current value if it was not recorded.
     pub city: Option<String>,
     /// Determines which data the region held. `origin`: the document, inputs and results. `executor`: the same, for its
-    /// run. `custodian`: the document, plus inputs and results small enough to be copied. `asked`: the task's
+    /// run. `custodian`: the document and the copies of inputs, checkpoints and results. `asked`: the task's
     /// requirements and, if it was the first choice, the document, which allowed it to read the inputs.
     pub role: String,
     /// Start of the period, RFC 3339 UTC. Null if unknown.
