@@ -80,7 +80,7 @@ test('cost is grouped by job and by user, and currencies stay apart', async ({ p
   const totals = [item('', '', 12).cost, item('', '', 9, 'USD').cost];
   await page.route('**/v1/costs?*', (route) => {
     const query = new URL(route.request().url()).searchParams;
-    const items = lists[query.get('group_by')].filter(({ user }) => user === (query.get('user') ?? user));
+    const items = lists[query.get('group_by') ?? 'job'].filter(({ user }) => user === (query.get('user') ?? user));
     return route.fulfill({ json: { month: '2026-01', items, totals } });
   });
 
