@@ -22,6 +22,17 @@ fn without_the_active_node(release: &Release) -> ReleasedRing {
     ring
 }
 
+/// The members no longer have the ports in the backup, so only their connections to Beijing show that they accept it.
+fn drill(ring: &ReleasedRing, file: &str, options: &[&str]) {
+    let is_connected = |member: &Value| member["connection"] == "connected";
+    ring.wait_until("a member is connected", || {
+        items(&ring.json("beijing", &["member", "list"])).iter().any(is_connected)
+    });
+
+    let command = ["--data-dir", "ring/beijing", "restore", file, "--drill", "--config", "conf/beijing.toml"];
+    ring.output(&[&command, options].concat());
+}
+
 fn assert_has_the_users_and_ended_tasks(ring: &ReleasedRing, stored: &Value) {
     let names = |users: &[Value]| users.iter().map(|user| user["name"].to_string()).collect::<Vec<_>>();
     let users = names(&items(&ring.json("beijing", &["user", "list"])));
@@ -104,7 +115,7 @@ fn a_released_schedule_goes_on_with_an_alert_until_a_recipient_encrypts_all_its_
     ring.wait_until("the alert closes", || has_alert(&ring) == Some(false));
 
     let released = format!("nas/{released}.age");
-    ring.output(&["restore", &released, "--drill", "--identity", "key.txt"]);
+    drill(&ring, &released, &["--identity", "key.txt"]);
 
     // The second backup is from before the configuration had a recipient.
     let mut files = Vec::from_iter(nas.read_dir().unwrap().map(|entry| entry.unwrap().path()));
@@ -147,7 +158,6 @@ fn a_released_standby_takes_over_with_the_regions_tasks() {
 fn a_released_backup_passes_a_drill_and_is_restored_with_its_escrow() {
     for release in releases_with_a_standby_and_a_backup() {
         let mut ring = without_the_active_node(&release);
-        ring.output(&["restore", BACKUP, "--drill"]);
         ring.output(&["restore", BACKUP, "--config", "conf/beijing.toml"]);
         ring.start_nodes();
 
@@ -155,6 +165,7 @@ fn a_released_backup_passes_a_drill_and_is_restored_with_its_escrow() {
         ring.wait_until("the restored node has caught up", || report()["finished"] == true);
         assert_eq!(report()["objects"], "recovered");
         assert_keeps_the_old_defaults(&ring);
+        drill(&ring, BACKUP, &[]);
 
         let stored = &release.expected()["stored"];
         assert_has_the_users_and_ended_tasks(&ring, stored);

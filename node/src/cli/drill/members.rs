@@ -100,7 +100,7 @@ fn add_to_report(survey: &Survey, is_live_accepted: bool, report: &mut Report) {
         (None, Some(claims)) => report.warnings.push(claims),
         (None, None) if survey.accepting == 0 && !survey.silent.is_empty() && !is_live_accepted => {
             let silent = survey.silent.join("; ");
-            report.problems.push(format!("no other member responded, so a restored node would not serve ({silent})"));
+            report.problems.push(format!("no other member responded, so a restored node may not serve ({silent})"));
         }
         (None, None) => {}
     }
