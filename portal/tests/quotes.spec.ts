@@ -201,7 +201,7 @@ test('a dataset is copied at its quote', async ({ page }, { outputDir }) => {
   cli(['data', 'put', 'copied', outputDir]);
 
   await openAs(page, 'admin', '/tasks/datasets?project=default');
-  await button(page.getByRole('row', { name: /^copied/ }), 'Copy to…').click();
+  await button(page.getByRole('row', { name: /copied/ }), 'Copy to…').click();
   await page.getByRole('dialog').getByLabel('Region').click();
   await page.keyboard.press('Enter');
   await confirmQuoted(page, 'Copy');

@@ -45,9 +45,11 @@ test('an array with a secret survives the form, shows its elements, and can be e
 
 test('a volume is priced, created, grown and removed', async ({ page }) => {
   // The ring charges nothing for volumes.
-  const quote = await call('POST', '/v1/volumes:quote', { name: 'pip-cache', size_bytes: 2 ** 28 });
   const costs = [{ currency: 'CNY', total_micro: 0, day_micro: 1_230_000 }];
-  await page.route('**/v1/volumes:quote', (route) => route.fulfill({ json: { ...quote, costs } }));
+  await page.route('**/v1/volumes:quote', async (route) => {
+    const quote = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...quote, costs } });
+  });
 
   await openAs(page, 'admin', '/tasks/volumes');
   const dialog = page.getByRole('dialog');
