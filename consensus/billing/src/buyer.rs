@@ -221,7 +221,8 @@ impl Buyer {
         if !receipt.preserves(closed, purchase.receipts.agreed()) {
             return Ok(agreed.clone().map_or(Verdict::Later, |agreed| Verdict::Outdated(Box::new(agreed))));
         }
-        if purchase.is_approved && open.as_ref().is_some_and(|open| open.receipt == *receipt) {
+        let approved = open.as_ref().filter(|_| purchase.is_approved).map(|open| &open.receipt);
+        if approved == Some(receipt) {
             return Ok(Verdict::Accept);
         }
         let tolerance_ms = self.config.tolerance_ms;
@@ -234,6 +235,13 @@ impl Buyer {
         Ok(match finding {
             Finding::Correct => Verdict::Accept,
             Finding::TooEarly => Verdict::Later,
+            // The provider issues an open claim again when it closes the claim's month.
+            Finding::Wrong(ground)
+                if ground != Ground::Period
+                    && approved.is_some_and(|it| it.kind == receipt.kind && it.amount == receipt.amount) =>
+            {
+                Verdict::Accept
+            }
             Finding::Wrong(Ground::RunLost) if Self::may_return(book, run)? => Verdict::Later,
             Finding::Wrong(ground) => {
                 let kept = purchase.chargeable(span_ms, tolerance_ms);

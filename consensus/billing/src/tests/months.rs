@@ -375,3 +375,19 @@ fn a_statement_grants_the_tariffs_volume_rebate() {
     assert_eq!(world.balance(0, Account::Partner(member(1))), -7_420);
     world.audit();
 }
+
+#[test]
+fn an_approval_outlasts_the_close_of_its_month() {
+    let mut world = before_month_end(0, DAY_MS);
+    let deal = run_for(&mut world, 1, 5_000);
+    world.pass(10_000);
+    world.nodes[1].billing.correct(world.now, deal.run, cny(9_000_000), "a meter was wrong").unwrap();
+    world.pass(65_000);
+
+    // The provider moves the open claim to the next month before it repeats it.
+    world.nodes[0].billing.approve(deal.run, &cny(9_000_000)).unwrap();
+    close(&mut world, 1, 1);
+    world.pass(65_000);
+    assert_eq!(world.agreed(deal), 9_000_000);
+    close_and_audit(&mut world);
+}
