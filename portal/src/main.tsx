@@ -1,4 +1,5 @@
 import './app/nonce';
+import './app/selects';
 import './app/styles.css';
 import { StrictMode } from 'react';
 import { createRoot } from 'react-dom/client';

@@ -115,3 +115,19 @@ test('a checkpoint that was declined stays declined after a reload', async ({ pa
   await expect(resume).not.toBeChecked();
   expect((await quoteRequest(page)).url()).not.toContain('resume');
 });
+
+test('Tab keeps the region that was just chosen, and accepts a typed one', async ({ page }) => {
+  await openAs(page, 'submitter', '/tasks/new');
+  await unfold(page, 'Where it runs');
+  const regions = page.getByLabel('Only in these regions');
+
+  await regions.click();
+  await page.locator('.ant-select-dropdown').getByTitle('dalian').click();
+  await page.keyboard.press('Tab');
+  await expect(regions).not.toBeFocused();
+
+  await regions.fill('beijing');
+  await page.keyboard.press('Tab');
+  await page.getByRole('heading', { level: 1 }).click();
+  expect((await quoteRequest(page)).postDataJSON().placement.regions).toEqual(['dalian', 'beijing']);
+});
