@@ -1,5 +1,5 @@
 // A number is used as it was typed, or not at all.
-import { expect, openAs, test } from './fixtures';
+import { expect, openAs, test, unfold } from './fixtures';
 import { call } from './ring';
 
 test('a size that is not exactly a number gets no price, and is not changed', async ({ page }) => {
@@ -60,4 +60,20 @@ test.describe(() => {
     await page.getByLabel('主目录容量').fill('1，5');
     await expect(page.getByText('请输入数字，例如 1500 或 1.5。')).toBeVisible();
   });
+});
+
+test("a task's budget is explained in whole units, and gets the currency of a pool that has one", async ({ page }) => {
+  const json = await call('GET', '/v1/pools');
+  json.items[0].currency = '';
+  await page.route(/\/v1\/pools(\?|$)/, (route) => route.fulfill({ json }));
+
+  await openAs(page, 'submitter', '/tasks/new');
+  await unfold(page, 'Sweep and limits');
+  const budget = page.getByLabel('Budget', { exact: true });
+
+  await budget.fill('1,000');
+  await expect(page.locator('.problems')).toContainText('Enter a number such as 1500 or 1.5.');
+
+  await budget.fill('1000');
+  await expect(page.locator('.problems')).toContainText('No errors found.');
 });

@@ -48,10 +48,10 @@ export function useRegionNames(): string[] {
   });
 }
 
-/** The currencies of all regions' pools. */
+/** The currencies of all regions' pools. A pool without a price has none. */
 export function useCurrencies(): string[] {
   return useNames('currencies', useAccess().can('catalog'), async () => {
     const pools = await allPages((query) => http.GET('/v1/pools', { params: { query } }));
-    return [...new Set(pools.map(({ currency }) => currency))].filter((currency) => currency !== 'XXX');
+    return [...new Set(pools.map(({ currency }) => currency))].filter((currency) => currency && currency !== 'XXX');
   });
 }

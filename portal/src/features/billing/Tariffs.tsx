@@ -82,7 +82,7 @@ function template(pool?: Schema['PoolView']): string {
   const name = pool?.name ?? 'general';
   return `name = "${name}-${dayjs().year()}"
 pool = "${name}"
-currency = "${pool && pool.currency !== 'XXX' ? pool.currency : 'CNY'}"
+currency = "${pool?.currency && pool.currency !== 'XXX' ? pool.currency : 'CNY'}"
 # ${t.dates}
 # first_day = ${dayjs().year()}-01-01
 # last_day = ${dayjs().year()}-12-31

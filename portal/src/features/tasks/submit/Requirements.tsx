@@ -2,6 +2,7 @@
 
 import { Input, Select } from 'antd';
 import { useState, type ReactNode } from 'react';
+import { useCurrencies } from '@/api/choices';
 import { usePools } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { useNames } from '@/features/resources/codes';
@@ -233,7 +234,7 @@ export function ServerSize({ kind }: { kind: Kind }): ReactNode {
 
 function Budget(): ReactNode {
   const { draft, set } = useEditor();
-  const currencies = [...new Set(usePools().data?.map((pool) => pool.currency))].filter((code) => code !== 'XXX');
+  const currencies = useCurrencies();
   const [stored, currency] = [draft.string(['budget', 'amount_minor']), draft.string(['budget', 'currency'])];
   const change = (amount: number | string | undefined): void =>
     set(

@@ -3,6 +3,7 @@ import { useEffect, useState } from 'react';
 import { body, http, type Schema } from '@/api/client';
 import { language, texts } from '@/i18n';
 import { chineseFieldProblem } from '@/i18n/notes';
+import { problemOf } from '@/ui/numbers';
 import { DOCUMENT_BYTES_MAX, pathOf, type Draft } from './draft';
 import { withDerivedIndices } from './sweeps';
 
@@ -42,11 +43,23 @@ function locate({ field, message, line }: Schema['DocumentError'], draft: Draft)
   return { field: named ?? field, message: message.replace(/^line \d+: /, ''), line };
 }
 
+/**
+ * The form's budget is in whole units of the currency, so the node's advice on `amount_minor` would mislead. The form
+ * marks text that it cannot read with a space at its end.
+ */
+function budgetProblem(field: string, draft: Draft): string | undefined {
+  const typed = draft.string(['budget', 'amount_minor']);
+  return field === 'budget.amount_minor' && typed.endsWith(' ') ? problemOf(typed, { scale: 2 }) : undefined;
+}
+
 function describe(error: Schema['DocumentError'], draft: Draft): Problem {
   const problem = locate(error, draft);
   if (error.message.startsWith('has no digest')) return { ...problem, message: documentTexts.notUploaded };
   if (error.message.startsWith('names a folder on your machine'))
     return { ...problem, message: documentTexts.noFolder };
+
+  const message = budgetProblem(problem.field, draft);
+  if (message) return { ...problem, message };
   if (language.get() !== 'zh') return problem;
 
   return { ...problem, message: chineseFieldProblem(problem.field, error.nearest), original: problem.message };
