@@ -33,6 +33,7 @@ test('a machine is provisioned in a manual pool, and deleted', async ({ page }) 
     .getByTitle(/^racks \//)
     .click();
   await expect(page.getByRole('dialog')).toContainText('Costs at most 4.80 CNY a day.');
+  await expect(page.getByRole('dialog').getByText('4.80 CNY')).toHaveCount(1);
   await fillDialog(page, 'Provision directly');
   const machines = page.getByRole('group', { name: 'Machines', exact: true });
   await expect(machines).toContainText('Creating');

@@ -206,3 +206,15 @@ test('a dataset is copied at its quote', async ({ page }, { outputDir }) => {
   await page.keyboard.press('Enter');
   await confirmQuoted(page, 'Copy');
 });
+
+test('a total above a free offer is explained', async ({ page }) => {
+  await page.route('**/v1/tasks:quote*', async (route) => {
+    const json = await (await route.fetch()).json();
+    json.offer.hour_micro = 0;
+    await route.fulfill({ json });
+  });
+
+  await openAs(page, 'submitter', '/tasks/new');
+  await button(page, 'Get offers').click();
+  await expect(page.getByRole('dialog')).toContainText('The best offer charges nothing per hour.');
+});

@@ -89,11 +89,17 @@ function ceilingInWords({ kind, count, costs, plan }: Priced): string {
 
 /** The ceiling, the recurring charges, and what would refuse the request. */
 export function Price({ estimate }: { estimate: Priced }): ReactNode {
+  // A charge that is the whole ceiling is not stated again.
+  const ceiling = costsInWords(estimate.costs);
+  const recurring = estimate.recurring?.filter(
+    ({ kind, costs }) => kind === 'datasets' || costsInWords(costs) !== ceiling,
+  );
+
   return (
     <>
       {estimate.costs.length > 0 && <strong>{ceilingInWords(estimate)}</strong>}
       {estimate.costs.length === 0 && <span>{estimate.priced ? t.free : t.unpriced}</span>}
-      {estimate.recurring?.map(({ kind, costs }) => (
+      {recurring?.map(({ kind, costs }) => (
         <span key={kind}>{kind === 'datasets' ? t.datasets : t[kind](costsInWords(costs))}</span>
       ))}
       <Obstacles estimate={estimate} />

@@ -24,7 +24,10 @@ const t = texts({
     '以普通任务的形式，实测资源池声明的核数、内存和加速卡。',
   ],
   start: ['Start a probe', '发起核验'],
-  startHelp: ['It is charged like any task.', '核验任务按普通任务计费。'],
+  startHelp: [
+    'It starts without a quote, and is charged like any task: at most the list price of one minute, rounded up to a cent.',
+    '核验任务不经报价即启动，按普通任务计费：最多为一分钟的标价，向上取整到分。',
+  ],
   subject: ['Provider', '提供方'],
   result: ['Result', '结果'],
   claimed: ['Claimed', '声明'],

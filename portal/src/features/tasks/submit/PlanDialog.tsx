@@ -30,6 +30,10 @@ const t = texts({
     'The total includes building its environment, if that is needed.',
     '如需构建运行环境，其费用已包含在内。',
   ],
+  freeHere: [
+    'The best offer charges nothing per hour. The total also covers the other pools in which the task may run.',
+    '最优报价的每小时价格为零。最高费用还涵盖任务可能使用的其他资源池。',
+  ],
   start: ['Expected start', '预计启动'],
   atOnce: ['At once', '立即'],
   all: ['Hourly prices and other regions', '单价与其他区域'],
@@ -73,7 +77,7 @@ function Offers({ quote, plan, submission: { document, from } }: OffersProps): R
     <div className="stack plan-offers" tabIndex={0}>
       {quote.costs.length > 0 && (
         <small className="muted">
-          {t.charged} {document.environment && t.withBuild}
+          {quote.offer?.hour_micro === 0 && t.freeHere} {t.charged} {document.environment && t.withBuild}
         </small>
       )}
       {document.array && <Alert type="info" showIcon title={t.deferred} />}
