@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { expect, fillDialog, openAs, test } from './fixtures';
 import { call, HOME, node } from './ring';
+import { useSamples } from './samples';
 
 const button = (within, name) => within.getByRole('button', { name, exact: true });
 const secrets = async (project) => (await call('GET', '/v1/secrets', undefined, HOME, project)).items;
@@ -126,4 +127,30 @@ test('of many creations at once, exactly one succeeds', async ({ page }) => {
     expect(statuses.toSorted(), path).toEqual([200, 412, 412, 412]);
     await call('DELETE', `/v1/${path}`, undefined, HOME, 'raced');
   }
+});
+
+test("an upload under the name of a colleague's dataset is preceded by a warning", async ({ page }) => {
+  await useSamples(page, { datasets: [{ name: 'corpus', project: 'browser', created_by: 'bob' }] });
+  await openAs(page, 'submitter', '/tasks/datasets?project=browser');
+  await button(page, 'Upload dataset').click();
+  const dialog = page.getByRole('dialog');
+
+  await dialog.getByLabel('Name').fill('corpus');
+  await expect(dialog).toContainText('corpus exists already, last uploaded by bob.');
+
+  await dialog.getByLabel('Name').fill('corpus-2');
+  await expect(dialog).not.toContainText('exists already');
+});
+
+test('a removal that waits for an unreachable region is reported as stored', async ({ page, expectedErrors }) => {
+  expectedErrors.push(/503/);
+  await useSamples(page, { volumes: [{ name: 'far', project: 'browser', state: 'ready' }] });
+  const hint = 'The change is stored, and is made as soon as the region responds.';
+  const json = { code: 'unavailable', detail: 'dalian does not respond', hint };
+  await page.route('**/v1/volumes/far*', (route) => route.fulfill({ status: 503, json }));
+
+  await openAs(page, 'submitter', '/tasks/volumes?project=browser');
+  await button(page, 'Remove').click();
+  await button(page.getByRole('dialog'), 'Remove').click();
+  await expect(page.getByRole('dialog')).toContainText(hint);
 });

@@ -22,6 +22,10 @@ const t = texts({
   noSuch: ['This does not exist, or you may not see it.', '该内容不存在，或你无权查看。'],
   home: ['Go to the start page', '返回首页'],
   failed: ['Something went wrong', '出现错误'],
+  stored: [
+    'The change is stored, and is made as soon as the region responds.',
+    '更改已保存，将在该区域恢复响应后执行。',
+  ],
   trace: ['Trace', '追踪号'],
 });
 
@@ -91,7 +95,9 @@ export function ErrorDetail({ error }: { error: unknown }): ReactNode {
   const detail = error instanceof Error ? error.message : String(error);
   const fields = problem.field_errors?.filter(({ message }) => !detail.includes(message)) ?? [];
   const page = pageNamedIn(problem.hint ?? '') ?? (problem.reason && reasonPage(problem.reason));
-  const next = advice(problem.reason ?? '') ?? (language.get() === 'zh' && chineseHint(problem.code ?? ''));
+  // Most hints are written for the CLI. This one reports that the request takes effect despite the error.
+  const stored = problem.hint?.startsWith('The change is stored') ? t.stored : undefined;
+  const next = stored ?? advice(problem.reason ?? '') ?? (language.get() === 'zh' && chineseHint(problem.code ?? ''));
   return (
     <div className="error-detail">
       {language.get() === 'zh' && chineseFacts(problem).map((line) => <div key={line}>{line}</div>)}

@@ -2,9 +2,10 @@
 
 import { FolderOutlined } from '@ant-design/icons';
 import { useQuery } from '@tanstack/react-query';
-import { Checkbox, Form, Input, Select } from 'antd';
+import { Alert, Checkbox, Form, Input, Select } from 'antd';
 import { useEffect, useRef, useState, type ReactNode } from 'react';
 import { body, http, type Schema } from '@/api/client';
+import { allPages } from '@/api/lists';
 import { uploadArtifact } from '@/api/upload';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -26,6 +27,12 @@ const t = texts({
   effect: [
     'The folder becomes a new version of the dataset. Keep this window open until it is sent. For hundreds of gigabytes, use causeway data put, which continues after an interruption.',
     '该文件夹将成为数据集的一个新版本。上传完成前请勿关闭此窗口。数百 GB 的数据请使用 causeway data put，中断后可以续传。',
+  ],
+  exists: [
+    (name: string, user: string) =>
+      `${name} exists already, last uploaded by ${user}. Tasks that are submitted with data:${name} will read this folder instead.`,
+    (name: string, user: string) =>
+      `${name} 已存在，最近由 ${user} 上传。此后以 data:${name} 提交的任务将改为读取此文件夹。`,
   ],
   folder: ['Folder', '文件夹'],
   choose: ['Choose a folder', '选择文件夹'],
@@ -102,6 +109,25 @@ function UploadQuote({ project }: InProject): ReactNode {
   return enabled && <CopyQuote query={query} />;
 }
 
+/** Warns that the name is taken, because a new version changes what colleagues' tasks read. */
+function NameInUse({ project }: InProject): ReactNode {
+  const name = Form.useWatch<string | undefined>('name')?.trim();
+  const { data } = useQuery({
+    queryKey: ['all', '/v1/datasets', project],
+    queryFn: () =>
+      allPages((query) => http.GET('/v1/datasets', { headers: { 'X-Project': project }, params: { query } })),
+  });
+
+  const existing = data?.find((dataset) => dataset.name === name);
+  return (
+    existing && (
+      <Form.Item>
+        <Alert showIcon type="warning" title={t.exists(existing.name, existing.created_by)} />
+      </Form.Item>
+    )
+  );
+}
+
 /** `onClose` runs when the dialog closes. */
 function Fields(props: InProject & { share?: number; onClose: { current?: () => void } }): ReactNode {
   const { project, share, onClose } = props;
@@ -112,6 +138,7 @@ function Fields(props: InProject & { share?: number; onClose: { current?: () => 
       <Form.Item name="name" label={common.name} rules={required()}>
         <Input autoComplete="off" spellCheck={false} />
       </Form.Item>
+      <NameInUse project={project} />
       <Form.Item name="files" label={t.folder} rules={required()}>
         <FolderPicker />
       </Form.Item>

@@ -58,8 +58,8 @@ const t = texts({
     '存储卷只能扩大，扩容后按资源池的当前价格计费。',
   ],
   removeEffect: [
-    'Its files and its automatic snapshots are deleted, and cannot be restored.',
-    '其中的文件及自动快照将被删除，且无法恢复。',
+    'Its files and its automatic snapshots are deleted, and cannot be restored. If its region is unreachable, the snapshots stay for 30 days.',
+    '其中的文件及自动快照将被删除，且无法恢复。若所在区域不可达，快照将保留 30 天。',
   ],
   none: ['This project has no volumes', '该项目没有存储卷'],
   use: ['A task uses one with volumes: [NAME:PATH].', '任务通过 volumes: [名称:路径] 使用存储卷。'],
