@@ -78,3 +78,36 @@ for (const [locale, stop] of Object.entries({ 'en-US': 'Stop', 'zh-CN': '停止'
     });
   });
 }
+
+test("a budget's limit and an audit record's time are in view with a long project name", async ({ page }) => {
+  const project = 'large-language-model-pretraining-2027';
+  await call('POST', '/v1/projects', { name: project });
+  cli(['budget', 'set', '--project', project, '--amount', '987654321', '--currency', 'CNY', '--soft']);
+
+  await openAs(page, 'admin', '/billing/budgets');
+  const limit = page.getByRole('cell', { name: '987,654,321.00 CNY' });
+  await expect(limit).toBeInViewport({ ratio: 0.99 });
+  const actions = await page.getByRole('columnheader', { name: 'Actions' }).boundingBox();
+  const { x, width } = await limit.boundingBox();
+  expect(x + width).toBeLessThanOrEqual(actions.x + 1);
+
+  await page.goto('/admin/audit');
+  await expect(page.getByRole('cell', { name: project, exact: true }).first()).toBeVisible();
+  await expect(page.getByRole('columnheader', { name: 'Time' })).toBeInViewport({ ratio: 0.99 });
+});
+
+test('tables show words in place of the codes of routes and of free usage', async ({ page }) => {
+  const period = { name: '2027-01-01', start: '2027-01-01' };
+  await useSamples(page, {
+    audit: [{ method: 'DELETE', route: '/v1/volumes/{volume}' }],
+    'reports/cost': [{ period, group: { region: HOME }, currency: 'XXX' }],
+  });
+
+  await openAs(page, 'admin', '/admin/audit');
+  await expect(page.getByRole('cell', { name: 'Volume · Remove' })).toBeVisible();
+
+  await page.goto('/analysis');
+  await page.getByRole('link', { name: 'Spend', exact: true }).click();
+  await expect(page.getByRole('columnheader', { name: 'Amount' })).toBeVisible();
+  await expect(page.getByRole('main')).not.toContainText('XXX');
+});

@@ -27,6 +27,7 @@ const t = texts({
   by: ['By', '维度'],
   interval: ['Per', '粒度'],
   currency: ['Currency', '币种'],
+  free: ['Free of charge', '免费'],
   from: ['From', '从'],
   to: ['To', '至'],
   trend: ['Trend', '趋势'],
@@ -45,6 +46,11 @@ const t = texts({
 const intervalLabel = labels({ hour: ['Hour', '小时'], day: ['Day', '天'], month: ['Month', '月'] });
 const INTERVALS: Interval[] = ['hour', 'day', 'month'];
 const RANKED_MAX = 12;
+
+/** Usage of pools without a price has the code `XXX`, which is not shown. */
+function unitOf(currency = ''): string {
+  return currency === 'XXX' ? '' : currency;
+}
 
 /** Writes the same units and column names as `causeway report --csv`. */
 function exportRows(report: Report, by: string, rows: Row[]): void {
@@ -86,7 +92,7 @@ function figureColumn(figure: Figure): Column<Row> {
     sorter: (a, b) => (valueOf(a, figure) ?? 0) - (valueOf(b, figure) ?? 0),
     cell: (row) => {
       const value = valueOf(row, figure);
-      return value === null ? MISSING : `${figure.format(value)} ${currencyOf(row) ?? ''}`.trim();
+      return value === null ? MISSING : `${figure.format(value)} ${unitOf(currencyOf(row))}`.trim();
     },
   };
 }
@@ -127,7 +133,7 @@ function ReportView({ report }: { report: Report }): ReactNode {
   const groupName = (row: Row): string => nameIn(by, row.group[by]);
   const ranked = totals.filter(charted).sort((a, b) => (valueOf(b, figure) ?? 0) - (valueOf(a, figure) ?? 0));
   const top = ranked.slice(0, RANKED_MAX);
-  const subject = `${pick(figure.label)}${currency ? ` (${currency})` : ''}`;
+  const subject = `${pick(figure.label)}${unitOf(currency) && ` (${currency})`}`;
   const scale = { format: figure.format, formatAxis: figure.formatAxis, height: 320 };
   const groupCell = (row: Row): ReactNode =>
     by === 'buyer' || !row.group[by] ? (
@@ -166,7 +172,7 @@ function ReportView({ report }: { report: Report }): ReactNode {
             name="currency"
             label={t.currency}
             fallback={currency}
-            options={currencies.map((value) => ({ value, label: value }))}
+            options={currencies.map((value) => ({ value, label: unitOf(value) || t.free }))}
           />
         )}
         <DateFilter name="from" label={t.from} />

@@ -174,7 +174,8 @@ export function BudgetTable({ project }: { project?: string }): ReactNode {
           cell: (row) => <Link to={`/billing?project=${encodeURIComponent(row.project)}`}>{row.project}</Link>,
         },
         { title: t.span, cell: (row) => (row.month ? monthName(row.month) : spans.label(row.span)) },
-        { title: t.zone, secondary: true, cell: (row) => row.time_zone },
+        { title: t.limit, align: 'right', cell: (row) => exact(row.limit_micro, row.currency) },
+        { title: t.kind, cell: (row) => <Chip>{kinds.label(row.hard ? 'hard' : 'soft')}</Chip> },
         { title: t.use, width: '22%', cell: usage },
         { title: t.spent, secondary: true, align: 'right', cell: (row) => rounded(row.spent_micro, row.currency) },
         {
@@ -183,9 +184,8 @@ export function BudgetTable({ project }: { project?: string }): ReactNode {
           align: 'right',
           cell: (row) => rounded(row.committed_micro, row.currency),
         },
-        { title: t.limit, align: 'right', cell: (row) => exact(row.limit_micro, row.currency) },
         { title: common.state, secondary: true, cell: (row) => states.status(row.state) },
-        { title: t.kind, cell: (row) => <Chip>{kinds.label(row.hard ? 'hard' : 'soft')}</Chip> },
+        { title: t.zone, secondary: true, cell: (row) => row.time_zone },
         can('settle') && actionsColumn(actions),
       ]}
     />

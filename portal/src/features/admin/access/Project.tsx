@@ -15,6 +15,7 @@ import { QuotaFacts, SetQuota } from './quotas';
 
 const t = texts({
   all: ['Projects', '项目'],
+  fallback: ['Tasks that name no project', '未指定项目的任务'],
   tasks: ['Its tasks', '项目任务'],
   spend: ['Its spend', '项目支出'],
   quota: ['Quota', '配额'],
@@ -33,7 +34,12 @@ function Details({ name, description }: Schema['ProjectView']): ReactNode {
     </>
   );
   return (
-    <Page title={name} description={description} back={{ to: '/admin/projects', label: t.all }} actions={links}>
+    <Page
+      title={name}
+      description={name === 'default' ? t.fallback : description}
+      back={{ to: '/admin/projects', label: t.all }}
+      actions={links}
+    >
       <Panel
         title={t.quota}
         description={t.quotaAbout}

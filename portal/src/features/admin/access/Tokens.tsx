@@ -59,6 +59,7 @@ const loginMethod = labels({
   password: ['Password login', '密码登录'],
   sso: ['Single sign-on', '单点登录'],
   link: ['Login link', '登录链接'],
+  invitation: ['Invitation', '邀请链接'],
 });
 
 type Token = Schema['TokenView'];

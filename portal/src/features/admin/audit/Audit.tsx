@@ -96,7 +96,7 @@ export default function Audit(): ReactNode {
             { title: common.user, cell: ({ principal }) => principal || MISSING },
             { title: common.project, secondary: true, cell: ({ project }) => project ?? MISSING },
             { title: w.address, secondary: true, cell: ({ address }) => address ?? MISSING },
-            { title: common.time, cell: ({ time }) => dateTime(time) },
+            { title: common.time, align: 'right', cell: ({ time }) => dateTime(time) },
           ]}
         />
       </Panel>
