@@ -176,7 +176,7 @@ export const FORMS: Record<string, Form[]> = {
     { at: '/supply/credit?tab=appeals', open: 'Uphold' },
     { at: '/supply/credit?tab=appeals', open: 'Reject' },
   ],
-  'supply/credit/Probes': [{ at: '/supply/credit?tab=probes', open: 'Start a probe' }],
+  'supply/credit/Probes': [{ at: '/supply/credit?tab=probes', open: 'Start a probe', quoted: true }],
   'supply/credit/Score': [{ at: '/supply/credit/sample', open: 'Appeal' }],
   'supply/orders/Templates': [{ at: '/supply/orders?tab=templates', open: 'Add a template' }],
   'supply/orders/Discussion': [{ at: '/supply/orders/sample', open: 'Add' }],

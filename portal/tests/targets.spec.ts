@@ -146,7 +146,7 @@ test('a removal that waits for an unreachable region is reported as stored', asy
   expectedErrors.push(/503/);
   await useSamples(page, { volumes: [{ name: 'far', project: 'browser', state: 'ready' }] });
   const hint = 'The change is stored, and is made as soon as the region responds.';
-  const json = { code: 'unavailable', detail: 'dalian does not respond', hint };
+  const json = { code: 'unavailable', detail: 'dalian does not respond', stored: true };
   await page.route('**/v1/volumes/far*', (route) => route.fulfill({ status: 503, json }));
 
   await openAs(page, 'submitter', '/tasks/volumes?project=browser');

@@ -35,6 +35,7 @@ EXEMPT: dict[Reason, list[str]] = {
         "POST /machines/{machine}/start:quote",
         "POST /machines:quote",
         "POST /operations:quote",
+        "POST /credit/probes:quote",
         "POST /plans",
         "POST /project-invitations:inspect",
         "POST /pseudonyms/{guest}/resolve",

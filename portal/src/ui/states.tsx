@@ -95,8 +95,7 @@ export function ErrorDetail({ error }: { error: unknown }): ReactNode {
   const detail = error instanceof Error ? error.message : String(error);
   const fields = problem.field_errors?.filter(({ message }) => !detail.includes(message)) ?? [];
   const page = pageNamedIn(problem.hint ?? '') ?? (problem.reason && reasonPage(problem.reason));
-  // Most hints are written for the CLI. This one reports that the request takes effect despite the error.
-  const stored = problem.hint?.startsWith('The change is stored') ? t.stored : undefined;
+  const stored = problem.stored ? t.stored : undefined;
   const next = stored ?? advice(problem.reason ?? '') ?? (language.get() === 'zh' && chineseHint(problem.code ?? ''));
   return (
     <div className="error-detail">

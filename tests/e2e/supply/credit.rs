@@ -42,6 +42,23 @@ async fn is_cleared(ring: &Ring, at: usize, identifier: &str) {
     ring.wait_for(at, identifier, |view| view["state"] == "active" && view["disputes"].is_null()).await;
 }
 
+/// Raises the price of the pool `big`, which has 4096 cores at 1 CNY an hour.
+async fn a_probe_is_held_to_its_quote(ring: &Ring) {
+    let client = ring.client(0).unwrap();
+    let request = json!({ "subject": "partner:acme" });
+    let quote = async || client.post("/v1/credit/probes:quote", request.clone()).await.unwrap();
+    let total_micro = |quote: &Value| quote["costs"][0]["total_micro"].as_u64().unwrap();
+
+    let first = quote().await;
+    assert!((4_096_000_000 / 60..4_096_000_000 / 20).contains(&total_micro(&first)), "{first}");
+
+    Cli(ring, None).ok("pool change big --core-price 2");
+    ring.wait_until("the price has risen", || async { total_micro(&quote().await) > total_micro(&first) }).await;
+    let path = format!("/v1/credit/probes?quote={}", first["id"].as_str().unwrap());
+    let refusal = client.post(&path, request.clone()).await.unwrap_err().to_string();
+    assert!(refusal.contains("the price has changed since the quote"), "{refusal}");
+}
+
 fn utc_day() -> i64 {
     jiff::Timestamp::now().as_second() / 86_400
 }
@@ -210,6 +227,7 @@ async fn a_scheduled_probe_catches_a_partner_who_appeals_and_then_corrects_its_c
     admin.ok(&format!("pool add big --partner acme --backend local {size} --currency CNY --core-price 1"));
     let identifier = identifier_of(&ring, "big", 4096).await;
     admin.fails("credit probe partner:acme", 5, "probes.daily_cost_micro_max");
+    a_probe_is_held_to_its_quote(&ring).await;
     admin.ok("pool change big --core-price 0.001");
     ring.wait_for(0, "/v1/credit/probes", contains(r#""state":"shortfall""#)).await;
     ring.wait_for(0, &identifier, contains(r#""disputed":true"#)).await;

@@ -113,6 +113,9 @@ pub struct Problem {
     pub hint: String,
     /// Whether the same call may succeed later.
     pub retryable: bool,
+    /// Whether the change is stored despite the error, and is made as soon as another region responds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stored: bool,
     /// Seconds to wait before retrying, if a retry can help.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_s: Option<u64>,
@@ -141,13 +144,23 @@ pub struct ApiError {
     pub field_errors: Vec<FieldError>,
     /// Seconds to wait before retrying.
     pub retry_after_s: Option<u64>,
+    /// See [`Self::stored`].
+    pub is_stored: bool,
 }
 
 impl ApiError {
     /// Creates an error. Statuses 429 and 503 get a retry delay of one second.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         let retry_after_s = matches!(code.status(), 429 | 503).then_some(1);
-        Self { code, detail: detail.into(), reason: None, hint: None, field_errors: Vec::new(), retry_after_s }
+        Self {
+            code,
+            detail: detail.into(),
+            reason: None,
+            hint: None,
+            field_errors: Vec::new(),
+            retry_after_s,
+            is_stored: false,
+        }
     }
 
     /// `what` does not exist.
@@ -184,6 +197,12 @@ impl ApiError {
         self
     }
 
+    /// Reports that the change takes effect later, despite this error.
+    #[must_use]
+    pub fn stored(self) -> Self {
+        Self { is_stored: true, ..self }.hint("The change is stored, and is made as soon as the region responds.")
+    }
+
     /// Builds the response body. `instance` is the request path.
     pub fn into_problem(self, instance: &str, trace_id: String, region: &str) -> Problem {
         let hint = self.hint.unwrap_or_else(|| match self.reason {
@@ -200,6 +219,7 @@ impl ApiError {
             reason: self.reason.map(|reason| reason.code().to_owned()),
             hint,
             retryable: self.reason.map_or(self.code.is_retryable(), ReasonCode::is_retryable),
+            stored: self.is_stored,
             retry_after_s: self.retry_after_s,
             trace_id,
             region: Some(region.to_owned()),

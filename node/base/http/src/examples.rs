@@ -170,6 +170,7 @@ pub fn request(operation: &str) -> Option<Value> {
         "quotes_quote_service_rollback" => return request("services_rollback"),
         "quotes_quote_service_restart" => return request("services_restart"),
         "quotes_quote_operation" => return request("operations_begin"),
+        "quotes_quote_probe" => return request("credit_start_probe"),
         "quotes_quote_copy" => json!({ "region": "dalian" }),
         "quotes_quote_snapshot_settings" => json!({ "automatic": true }),
         "quotes_quote_workspace_start" => return request("workspaces_start"),

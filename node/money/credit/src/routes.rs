@@ -9,9 +9,11 @@ use node_api::credit::{
 };
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::ApiError;
+use node_api::quotes::QuoteView;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
+use node_tasks::routes::QuoteQuery;
 use node_telemetry::spawn::spawn_task;
 use utoipa_axum::router::OpenApiRouter;
 
@@ -34,6 +36,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         decide_appeal => Region(Partners),
         probes => Region(Catalog),
         start_probe => Region(Partners),
+        quote_probe => Region(Partners),
         probe => Region(Catalog),
     ]
 }
@@ -180,17 +183,27 @@ async fn probes(
 }
 
 /// Starts a probe that leases all that is free on one server. While it runs, another probe of its class gets 409.
-#[utoipa::path(post, path = "/v1/credit/probes", tag = "credit", request_body = NewProbe,
+#[utoipa::path(post, path = "/v1/credit/probes", tag = "credit", request_body = NewProbe, params(QuoteQuery),
     responses((status = 201, description = "The probe", body = ProbeView)))]
 async fn start_probe(
     credit: Late,
     caller: Caller,
+    Query(query): Query<QuoteQuery>,
     Json(request): Json<NewProbe>,
 ) -> Result<(StatusCode, Json<ProbeView>), ApiError> {
     let credit = credit?.0;
+    let quote = query.terms(credit.probe_action(&caller, &request))?;
+
     // Spawn, so that a disconnecting caller cannot leave a task without its probe.
-    let started = spawn_task(async move { credit.probe_now(&caller, request).await }).await;
+    let started = spawn_task(async move { credit.probe_now(&caller, &request, quote).await }).await;
     Ok((StatusCode::CREATED, Json(started.map_err(crate::internal)??)))
+}
+
+/// Quotes a probe at its longest time limit.
+#[utoipa::path(post, path = "/v1/credit/probes:quote", tag = "quotes", request_body = NewProbe,
+    responses((status = 200, description = "The quote", body = QuoteView)))]
+async fn quote_probe(credit: Late, caller: Caller, Json(request): Json<NewProbe>) -> Answer<QuoteView> {
+    Ok(Json(credit?.0.quote_probe(&caller, &request).await?))
 }
 
 /// Returns a probe.

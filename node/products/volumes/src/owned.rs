@@ -601,9 +601,7 @@ impl SyncError {
     fn into_api(self) -> ApiError {
         match self {
             Self::Refused(reason) => refused(reason),
-            Self::Unanswered(reason) => {
-                refused(reason).hint("The change is stored, and is made as soon as the region responds.")
-            }
+            Self::Unanswered(reason) => refused(reason).stored(),
         }
     }
 }

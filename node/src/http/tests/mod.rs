@@ -416,6 +416,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/volumes/{volume}/snapshot-settings:quote",
     "/v1/datasets/{dataset}/copy:quote",
     "/v1/operations:quote",
+    "/v1/credit/probes:quote",
     "/v1/volumes/{volume}/resize:quote",
     "/v1/bookings",
     "/v1/bookings/{booking}/extend",

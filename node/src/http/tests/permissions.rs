@@ -61,7 +61,7 @@ const ROUTES: &[(&str, &str, Need)] = rows! {
         PATCH "/v1/partners/{partner}" DELETE "/v1/partners/{partner}/documents/{id}"
         "/v1/orders/{order}/attachments/{id}" GET "/v1/orders/{order}/command" "/v1/orders/{order}/attachments/{id}"
         "/v1/reports/orders";
-    Region(Partners) => POST "/v1/credit/appeals/{appeal}/decision" "/v1/credit/probes"
+    Region(Partners) => POST "/v1/credit/appeals/{appeal}/decision" "/v1/credit/probes" "/v1/credit/probes:quote"
         "/v1/partners/{partner}/decisions";
     Region(Cost) => GET "/v1/tariffs" "/v1/tariffs/{tariff}" "/v1/ledger/entries" "/v1/statements"
         "/v1/statements/{statement}" "/v1/invoices" "/v1/invoices/{invoice}" "/v1/invoices/{invoice}/html"

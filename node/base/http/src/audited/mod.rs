@@ -60,6 +60,7 @@ const READS: &[&str] = &[
     "/v1/volumes/{volume}/snapshot-settings:quote",
     "/v1/datasets/{dataset}/copy:quote",
     "/v1/operations:quote",
+    "/v1/credit/probes:quote",
     "/v1/volumes/{volume}/resize:quote",
     "/v1/artifacts:missing",
     "/v1/scheduling-policy:preview",

@@ -3,7 +3,7 @@
 use super::{Probe, script};
 use crate::{Credit, conflict, internal, now};
 use consensus_base::time::Timestamp;
-use consensus_core::negotiation::{ClassDigest, ClassPrice, Pin};
+use consensus_core::negotiation::{ClassDigest, ClassPrice, MaxCost, Pin};
 use consensus_credit::Subject;
 use consensus_credit::formula::DAY_MS;
 use consensus_credit::probe::Schedule;
@@ -14,6 +14,8 @@ use cpi::task::{MEMORY_BYTES_MIN, TaskSpec};
 use node_api::access::Owner;
 use node_api::credit::{NewProbe, ProbeResources, ProbeState, ProbeView};
 use node_api::problem::{ApiError, FieldError};
+use node_api::quotes::{QuoteTerms, QuoteView, QuotedAction};
+use node_api::spending::{CostEstimate, EstimateView, SpendKind, amount_in_words};
 use node_api::time::rfc3339;
 use node_http::caller::Caller;
 use node_tasks::negotiation::PoolState;
@@ -24,6 +26,7 @@ use std::time::Duration;
 
 /// The longest time limit of a probe, in seconds.
 const RUNTIME_S_MAX: u64 = 60;
+const MICRO_PER_MINOR: u64 = 10_000;
 const NAMES: &[&str] = &["train", "eval", "prep", "build", "test", "etl", "index", "sim", "convert", "warmup", "job"];
 
 /// Whether a task's budget can be in this currency.
@@ -74,6 +77,30 @@ impl Target<'_> {
     }
 }
 
+/// What one run of a probe can be charged.
+fn budget_minor(price_hour_micro: u64, runtime_s: u64) -> Result<u64, ApiError> {
+    let document = json!({ "name": "probe", "command": ["sh"], "max_runtime": format!("{runtime_s}s") });
+    let task = serde_json::from_value(document).map_err(internal)?;
+    Ok(MaxCost::of(&task, price_hour_micro, 0).run_micro.div_ceil(MICRO_PER_MINOR))
+}
+
+/// A probe's time limit is drawn when it starts, so its quote is for the longest.
+fn ceiling(target: &Target<'_>, price_hour_micro: u64) -> Result<EstimateView, ApiError> {
+    let total_micro = budget_minor(price_hour_micro, RUNTIME_S_MAX)?.saturating_mul(MICRO_PER_MINOR);
+    let cost = (total_micro > 0).then(|| CostEstimate::total(&target.pool.digest.price.currency, total_micro));
+
+    Ok(EstimateView {
+        kind: SpendKind::Task,
+        costs: cost.into_iter().collect(),
+        priced: true,
+        count: 1,
+        needs_approval: false,
+        refusal: None,
+        expected: Vec::new(),
+        task_costs: None,
+    })
+}
+
 impl Credit {
     /// Other members' classes, and those of this region's partners.
     fn targets<'a>(&self, pools: &'a [PoolState]) -> Vec<Target<'a>> {
@@ -99,22 +126,59 @@ impl Credit {
             .collect()
     }
 
-    pub(crate) async fn probe_now(&self, caller: &Caller, request: NewProbe) -> Result<ProbeView, ApiError> {
-        let deadline_s = request.deadline_s.unwrap_or(self.parts.probes.deadline_s);
-        if !(60..=2_592_000).contains(&deadline_s) {
-            return Err(ApiError::field(FieldError::new("deadline_s", "expected 60 to 2592000")));
+    /// The most that the probe of `request` can cost.
+    pub(crate) async fn quote_probe(&self, caller: &Caller, request: &NewProbe) -> Result<QuoteView, ApiError> {
+        let pools = self.parts.negotiation.pools().await?;
+        let deadline_s = self.deadline_s(request)?;
+        let target = self.requested_target(caller, request, &pools)?;
+
+        let price_hour_micro = self.price_hour_micro(&target, &target.size(true)).await?;
+        self.check_limits(&target, 0, deadline_s, false, now())?;
+
+        let ceiling = ceiling(&target, price_hour_micro)?;
+        Ok(QuoteView::new(self.probe_action(caller, request), ceiling, None, Vec::new()))
+    }
+
+    pub(crate) fn probe_action(&self, caller: &Caller, request: &NewProbe) -> QuotedAction {
+        QuotedAction::new(&Owner { user: caller.user(), project: &self.parts.probes.project }, "start-probe", request)
+    }
+
+    pub(crate) async fn probe_now(
+        &self,
+        caller: &Caller,
+        request: &NewProbe,
+        quote: Option<QuoteTerms>,
+    ) -> Result<ProbeView, ApiError> {
+        let pools = self.parts.negotiation.pools().await?;
+        let deadline_s = self.deadline_s(request)?;
+        let target = self.requested_target(caller, request, &pools)?;
+        self.start_probe(&target, Some(caller.user().to_owned()), deadline_s, quote).await
+    }
+
+    fn deadline_s(&self, request: &NewProbe) -> Result<u64, ApiError> {
+        match request.deadline_s.unwrap_or(self.parts.probes.deadline_s) {
+            deadline_s @ 60..=2_592_000 => Ok(deadline_s),
+            _ => Err(ApiError::field(FieldError::new("deadline_s", "expected 60 to 2592000"))),
         }
-        let (subject, pools) = (self.subject(caller, &request.subject)?, self.parts.negotiation.pools().await?);
+    }
+
+    fn requested_target<'a>(
+        &self,
+        caller: &Caller,
+        request: &NewProbe,
+        pools: &'a [PoolState],
+    ) -> Result<Target<'a>, ApiError> {
+        let subject = self.subject(caller, &request.subject)?;
         let is_named = |name: &str, wanted: &Option<String>| wanted.as_ref().is_none_or(|wanted| wanted == name);
-        let mut targets = self.targets(&pools);
+        let mut targets = self.targets(pools);
         targets.retain(|it| {
             let is_of_subject = it.subject == subject || Subject::Member(it.pool.member) == subject;
             let is_in_pool = is_named(&it.pool.digest.name, &request.pool) || is_named(&it.path(), &request.pool);
             is_of_subject && is_in_pool && is_named(&it.class.name, &request.class)
         });
-        match &targets[..] {
-            [target] => self.start_probe(target, Some(caller.user().to_owned()), deadline_s).await,
-            [] => Err(ApiError::not_found(format!("such pool and class of {} to probe", request.subject))
+        match targets.len() {
+            1 => Ok(targets.remove(0)),
+            0 => Err(ApiError::not_found(format!("such pool and class of {} to probe", request.subject))
                 .hint("Probes check other regions and this region's partners; see `causeway pool list`.")),
             _ => {
                 let names: Vec<_> = targets.iter().take(10).map(Target::path).collect();
@@ -143,7 +207,7 @@ impl Credit {
                 let window_ms_min = settings.interval_s * 1000;
                 let schedule = Schedule { seed, probe_ms: RUNTIME_S_MAX * 1000, window_ms_min, probers: members };
                 if schedule.next(&format!("{member}/{pool}/{class}"), target.class.servers, since) <= checked
-                    && let Err(error) = self.start_probe(&target, None, settings.deadline_s).await
+                    && let Err(error) = self.start_probe(&target, None, settings.deadline_s, None).await
                 {
                     tracing::debug!(%member, %pool, %class, reason = error.detail, "skipped a scheduled probe");
                 }
@@ -178,7 +242,7 @@ impl Credit {
         } else if free.cpu_milli == 0 || free.memory_bytes < MEMORY_BYTES_MIN {
             "it has no free capacity".to_owned()
         } else if cost_micro > 0 && spent.fold(cost_micro, u64::saturating_add) > settings.daily_cost_micro_max {
-            format!("up to {cost_micro} millionths of {currency} more would exceed `probes.daily_cost_micro_max`")
+            format!("up to {} more would exceed `probes.daily_cost_micro_max`", amount_in_words(cost_micro, currency))
         } else if is_scheduled
             && recent().filter(|it| it.view.started_by.is_none()).count() >= settings.daily_count_max as usize
         {
@@ -189,21 +253,9 @@ impl Credit {
         Err(conflict(format!("cannot probe {}/{}: {problem}", pin.pool, pin.class)))
     }
 
-    /// The task is stored before the probe. A crash in between leaves an ordinary task that nobody judges.
-    async fn start_probe(
-        &self,
-        target: &Target<'_>,
-        user: Option<String>,
-        deadline_s: u64,
-    ) -> Result<ProbeView, ApiError> {
-        let _probing = self.probing.lock().await;
-        let (at, pin, price) = (now(), target.pin(), &target.pool.digest.price);
-        // Only a probe as large as the one that found a shortfall can clear it.
-        let is_in_doubt =
-            self.state().probes.values().any(|probe| !probe.view.disputed.is_empty() && probe.pin() == pin);
-        let (size, runtime_s) =
-            (target.size(user.is_some() || is_in_doubt), rand::random_range::<u64, _>(3..=RUNTIME_S_MAX / 10) * 10);
-        let (member, pool) = (pin.member, pin.pool.clone());
+    /// The list price of `size`. Fails if the pool would decline that size.
+    async fn price_hour_micro(&self, target: &Target<'_>, size: &Quantity) -> Result<u64, ApiError> {
+        let Pin { member, pool, class } = target.pin();
         let terms = self.parts.negotiation.inspect(move |machine| {
             let mut pools = machine.directory().get(member)?.catalogue()?.terms();
             pools.find(|(name, _)| *name == pool).map(|(_, terms)| terms.clone())
@@ -215,11 +267,34 @@ impl Credit {
                 target.path()
             )));
         }
-        if let Some(unit) = terms.missing_prices.for_size(&size) {
+        if let Some(unit) = terms.missing_prices.for_size(size) {
             return Err(conflict(format!("cannot probe {}: it has no {unit} price", target.path())));
         }
-        let class_price = terms.class_prices.get(&pin.class).copied().unwrap_or(ClassPrice::from(price));
-        let price_hour_micro = class_price.hour_micro(&target.class.per_server, &size);
+        let class_price =
+            terms.class_prices.get(&class).copied().unwrap_or(ClassPrice::from(&target.pool.digest.price));
+        Ok(class_price.hour_micro(&target.class.per_server, size))
+    }
+
+    /// The task is stored before the probe. A crash in between leaves an ordinary task that nobody judges.
+    async fn start_probe(
+        &self,
+        target: &Target<'_>,
+        user: Option<String>,
+        deadline_s: u64,
+        quote: Option<QuoteTerms>,
+    ) -> Result<ProbeView, ApiError> {
+        let _probing = self.probing.lock().await;
+        let (at, pin, price) = (now(), target.pin(), &target.pool.digest.price);
+        // Only a probe as large as the one that found a shortfall can clear it.
+        let is_in_doubt =
+            self.state().probes.values().any(|probe| !probe.view.disputed.is_empty() && probe.pin() == pin);
+        let (size, runtime_s) =
+            (target.size(user.is_some() || is_in_doubt), rand::random_range::<u64, _>(3..=RUNTIME_S_MAX / 10) * 10);
+        let price_hour_micro = self.price_hour_micro(target, &size).await?;
+        if let Some(quote) = quote {
+            quote.check_ceiling(&ceiling(target, price_hour_micro)?)?;
+        }
+
         let cost_micro = price_hour_micro.saturating_mul(runtime_s).div_ceil(3600);
         self.check_limits(target, cost_micro, deadline_s, user.is_none(), at)?;
 
@@ -239,9 +314,8 @@ impl Credit {
         }
         // Also at a list price of 0, because an offer may ask for more. Only this region's own pools can lack a currency here.
         if is_currency(&price.currency) {
-            let task = serde_json::from_value(document.clone()).map_err(internal)?;
-            let most_micro = consensus_core::negotiation::MaxCost::of(&task, price_hour_micro, 0).run_micro;
-            document["budget"] = json!({ "amount_minor": most_micro.div_ceil(10_000), "currency": price.currency });
+            let amount_minor = budget_minor(price_hour_micro, runtime_s)?;
+            document["budget"] = json!({ "amount_minor": amount_minor, "currency": price.currency });
         }
         let spec: TaskSpec = serde_json::from_value(document).map_err(internal)?;
         let owner = Owner { user: &self.parts.probes.user, project: &self.parts.probes.project }.to_string();

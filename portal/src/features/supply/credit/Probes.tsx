@@ -1,12 +1,12 @@
 import { Form, Select } from 'antd';
 import type { ReactNode } from 'react';
-import { api, http, POLL, type Schema } from '@/api/client';
+import { api, body, http, POLL, type Schema } from '@/api/client';
 import { usePools, usePoolDefinitions } from '@/api/lists';
 import { useAccess } from '@/api/session';
+import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
-import { DialogButton } from '@/ui/Dialog';
 import { bytes, milli, MISSING, money } from '@/ui/format';
 import { required } from '@/ui/forms';
 import { Panel } from '@/ui/Page';
@@ -25,8 +25,8 @@ const t = texts({
   ],
   start: ['Start a probe', '发起核验'],
   startHelp: [
-    'It starts without a quote, and is charged like any task: at most the list price of one minute, rounded up to a cent.',
-    '核验任务不经报价即启动，按普通任务计费：最多为一分钟的标价，向上取整到分。',
+    'It takes all that is free on one server for up to a minute, and is charged like any task.',
+    '核验任务占用一台服务器的全部空闲资源，最长一分钟，按普通任务计费。',
   ],
   subject: ['Provider', '提供方'],
   result: ['Result', '结果'],
@@ -73,14 +73,17 @@ function Start(): ReactNode {
     value: JSON.stringify(target),
     label: Object.values(target).join(' / '),
   }));
-  const start = ({ target }: { target: string }): Promise<unknown> =>
-    http.POST('/v1/credit/probes', { body: JSON.parse(target) as Schema['NewProbe'] });
+  const ask = async ({ target }: { target: string }): Promise<Quoted<unknown>> => {
+    const request = { body: JSON.parse(target) as Schema['NewProbe'] };
+    const quote = await body(http.POST('/v1/credit/probes:quote', request));
+    return quoted(quote, (query) => http.POST('/v1/credit/probes', { ...request, params: { query } }), null);
+  };
   return (
-    <DialogButton label={t.start} title={t.start} description={t.startHelp} done={t.started} onSubmit={start}>
+    <QuotedButton label={t.start} title={t.start} description={t.startHelp} done={t.started} ask={ask}>
       <Form.Item name="target" label={words.serverClass} rules={required()}>
         <Select showSearch={{ optionFilterProp: 'label' }} options={options} />
       </Form.Item>
-    </DialogButton>
+    </QuotedButton>
   );
 }
 
