@@ -545,6 +545,14 @@ export interface paths {
 		};
 		get: operations["credit_probe"];
 	};
+	"/v1/credit/probes:quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["quotes_quote_probe"];
+	};
 	"/v1/credit/scores": {
 		parameters: {
 			query?: never;
@@ -7671,6 +7679,7 @@ export interface components {
 			retry_after_s?: number | null;
 			retryable: boolean;
 			status: number;
+			stored?: boolean;
 			title: string;
 			trace_id: string;
 			type: string;
@@ -12010,7 +12019,9 @@ export interface operations {
 	};
 	credit_start_probe: {
 		parameters: {
-			query?: never;
+			query?: {
+				quote?: string;
+			};
 			header?: never;
 			path?: never;
 		};
@@ -12070,6 +12081,41 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	quotes_quote_probe: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewProbe"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["QuoteView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	credit_scores: {

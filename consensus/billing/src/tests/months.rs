@@ -389,5 +389,5 @@ fn an_approval_outlasts_the_close_of_its_month() {
     close(&mut world, 1, 1);
     world.pass(65_000);
     assert_eq!(world.agreed(deal), 9_000_000);
-    close_and_audit(&mut world);
+    world.audit();
 }
