@@ -20,7 +20,7 @@ use node_api::time::rfc3339;
 use node_http::caller::Caller;
 use node_tasks::negotiation::PoolState;
 use rand::seq::IndexedRandom as _;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,16 +77,30 @@ impl Target<'_> {
     }
 }
 
-/// What one run of a probe can be charged.
-fn budget_minor(price_hour_micro: u64, runtime_s: u64) -> Result<u64, ApiError> {
-    let document = json!({ "name": "probe", "command": ["sh"], "max_runtime": format!("{runtime_s}s") });
+/// A task of `size` for `runtime_s`, which has the parts of a probe that decide its cost.
+fn sized_task(target: &Target<'_>, size: &Quantity, runtime_s: u64) -> Value {
+    let mut document = json!({
+        "name": "probe",
+        "command": ["sh"],
+        "resources": { "cpu": format!("{}m", size.cpu_milli), "memory": size.memory_bytes, "storage": size.storage_bytes },
+        "max_runtime": format!("{runtime_s}s"),
+    });
+    if let Some(chip) = target.class.chip.as_ref().filter(|_| size.chip_milli > 0) {
+        document["resources"]["chips"] = json!({ "kind": chip.kind, "count": size.chip_milli / 1000 });
+    }
+    document
+}
+
+/// What one run of `document` can be charged.
+fn budget_minor(document: Value, price_hour_micro: u64) -> Result<u64, ApiError> {
     let task = serde_json::from_value(document).map_err(internal)?;
     Ok(MaxCost::of(&task, price_hour_micro, 0).run_micro.div_ceil(MICRO_PER_MINOR))
 }
 
 /// A probe's time limit is drawn when it starts, so its quote is for the longest.
-fn ceiling(target: &Target<'_>, price_hour_micro: u64) -> Result<EstimateView, ApiError> {
-    let total_micro = budget_minor(price_hour_micro, RUNTIME_S_MAX)?.saturating_mul(MICRO_PER_MINOR);
+fn ceiling(target: &Target<'_>, size: &Quantity, price_hour_micro: u64) -> Result<EstimateView, ApiError> {
+    let longest = sized_task(target, size, RUNTIME_S_MAX);
+    let total_micro = budget_minor(longest, price_hour_micro)?.saturating_mul(MICRO_PER_MINOR);
     let cost = (total_micro > 0).then(|| CostEstimate::total(&target.pool.digest.price.currency, total_micro));
 
     Ok(EstimateView {
@@ -132,10 +146,11 @@ impl Credit {
         let deadline_s = self.deadline_s(request)?;
         let target = self.requested_target(caller, request, &pools)?;
 
-        let price_hour_micro = self.price_hour_micro(&target, &target.size(true)).await?;
+        let size = target.size(true);
+        let price_hour_micro = self.price_hour_micro(&target, &size).await?;
         self.check_limits(&target, 0, deadline_s, false, now())?;
 
-        let ceiling = ceiling(&target, price_hour_micro)?;
+        let ceiling = ceiling(&target, &size, price_hour_micro)?;
         Ok(QuoteView::new(self.probe_action(caller, request), ceiling, None, Vec::new()))
     }
 
@@ -292,7 +307,7 @@ impl Credit {
             (target.size(user.is_some() || is_in_doubt), rand::random_range::<u64, _>(3..=RUNTIME_S_MAX / 10) * 10);
         let price_hour_micro = self.price_hour_micro(target, &size).await?;
         if let Some(quote) = quote {
-            quote.check_ceiling(&ceiling(target, price_hour_micro)?)?;
+            quote.check_ceiling(&ceiling(target, &size, price_hour_micro)?)?;
         }
 
         let cost_micro = price_hour_micro.saturating_mul(runtime_s).div_ceil(3600);
@@ -301,20 +316,15 @@ impl Credit {
         let chip = target.class.chip.as_ref().filter(|_| size.chip_milli > 0);
         let (script, last_line) = script::generate(chip.is_some());
         let name = NAMES.choose(&mut rand::rng()).copied().unwrap_or_default();
-        let mut document = json!({
-            "name": format!("{name}-{}", rand::random_range(1..1000)),
-            "command": ["sh", "-c", script],
-            "resources": { "cpu": format!("{}m", size.cpu_milli), "memory": size.memory_bytes, "storage": size.storage_bytes },
-            "max_runtime": format!("{runtime_s}s"),
-            "deadline": format!("{deadline_s}s"),
-            "retry": { "max_attempts": rand::random_range(1..=2) },
-        });
-        if let Some(chip) = chip {
-            document["resources"]["chips"] = json!({ "kind": chip.kind, "count": size.chip_milli / 1000 });
-        }
+        let mut document = sized_task(target, &size, runtime_s);
+        document["name"] = json!(format!("{name}-{}", rand::random_range(1..1000)));
+        document["command"] = json!(["sh", "-c", script]);
+        document["deadline"] = json!(format!("{deadline_s}s"));
+        document["retry"] = json!({ "max_attempts": rand::random_range(1..=2) });
+
         // Also at a list price of 0, because an offer may ask for more. Only this region's own pools can lack a currency here.
         if is_currency(&price.currency) {
-            let amount_minor = budget_minor(price_hour_micro, runtime_s)?;
+            let amount_minor = budget_minor(document.clone(), price_hour_micro)?;
             document["budget"] = json!({ "amount_minor": amount_minor, "currency": price.currency });
         }
         let spec: TaskSpec = serde_json::from_value(document).map_err(internal)?;
