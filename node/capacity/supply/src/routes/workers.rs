@@ -24,6 +24,9 @@ pub async fn list(plugins: Supply, Query(query): Query<PageQuery>) -> Result<Jso
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), "workers")?;
     let plugins = plugins?.0;
     let views = plugins.workers().views().await?;
+
+    // A task that is submitted after this response must find the workers that it shows.
+    plugins.announce_workers().await?;
     Ok(Json(page.cut(views, |it| it.name.clone())))
 }
 
@@ -33,7 +36,9 @@ pub async fn list(plugins: Supply, Query(query): Query<PageQuery>) -> Result<Jso
     responses((status = 200, description = "The worker", body = WorkerView)))]
 pub async fn show(plugins: Supply, Path(name): Path<String>) -> Result<Json<WorkerView>, ApiError> {
     let plugins = plugins?.0;
-    plugins.workers().view(&name).await.map(Json)
+    let view = plugins.workers().view(&name).await?;
+    plugins.announce_workers().await?;
+    Ok(Json(view))
 }
 
 /// Replaces a worker's network domain and its address for other ranks. Existing runs continue.
