@@ -87,6 +87,7 @@ test('a workspace is created, stopped, changed and removed', async ({ page }) =>
   await expectAccessible(page);
 
   await row.getByRole('button', { name: 'Extend' }).click();
+  await expect(dialog).toContainText(/costs at most [\d.]+ CNY/i);
   const extension = page.waitForRequest(/\/notebook\/extend\?quote=./);
   await dialog.getByRole('button', { name: 'Extend' }).click();
   expect((await extension).headers()).toHaveProperty('idempotency-key');

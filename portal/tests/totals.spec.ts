@@ -27,7 +27,9 @@ test("a workspace's cost goes to each user who started it, and not to a new one 
 
   await openAs(page, 'admin', '/tasks/workspaces?project=shared');
   await button(page, 'Start').click();
+  const started = page.waitForRequest(/\/lab\/start(\?|$)/);
   await button(page.getByRole('dialog'), 'Start').click();
+  expect((await started).url()).toMatch(/\?quote=./);
   await stopOnceCharged(2);
   const receipts = async () =>
     (await call('GET', '/v1/receipts?project=shared')).items.filter(({ kind }) => kind === 'task');
@@ -77,6 +79,12 @@ test('the total of the runs is that of all pages, in any order', async ({ page }
   const start = new Date(Date.now() + 7_200_000).toISOString();
   for (let index = 0; index < 25; index += 1)
     await call('POST', `/v1/tasks/${await submit(`free-${index}`, 'true', { start }, 'paged')}/cancel`, {});
+
+  // The ring has no builds or replicas here, and a page that hides some must not add up its own rows.
+  await page.route('**/v1/tasks:table?*', async (route) => {
+    const json = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...json, hidden: 1 } });
+  });
 
   const totals = [];
   await openAs(page, 'admin', '/nowhere');

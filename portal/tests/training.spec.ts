@@ -136,7 +136,9 @@ test('every way of running a task again starts from its checkpoint, and results 
   };
   await button(page, 'Rerun').click();
   await expect(dialog).toContainText('The task costs at most');
+  const rerun = page.waitForRequest((request) => request.method() === 'POST' && /\/v1\/tasks\?/.test(request.url()));
   await button(dialog, 'Rerun').click();
+  expect((await rerun).url()).toMatch(/[?&]quote=./);
   await expectResumed();
 
   await page.goto(first);
@@ -144,6 +146,7 @@ test('every way of running a task again starts from its checkpoint, and results 
   await button(dialog, 'Cancel task').click();
   await button(page, 'Retry').click();
   await dialog.getByLabel('Time limit').fill('6h');
+  await expect(dialog).toContainText(/costs at most [\d.]+ CNY/i);
   const retried = page.waitForRequest(/\/retry\?quote=./);
   await button(dialog, 'Retry').click();
   expect((await retried).postDataJSON()).toMatchObject({ max_runtime: '6h' });
