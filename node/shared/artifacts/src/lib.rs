@@ -85,7 +85,7 @@ pub use plain::PlainCopies;
 pub use progress::{Progress, ask_progress};
 pub use protocol::{TIMED_BYTES_MIN, Transfer, is_artifact_header};
 pub use readback::{PinnedArtifacts, Readback};
-pub use sealed::{SealKey, SealPosition, Unsealer};
+pub use sealed::{SealKey, SealedCopy, SealedPart, UnsealError};
 pub use serve::ArtifactServer;
 pub use service::Artifacts;
 pub use store::{ArtifactStore, StoreStats};

@@ -135,6 +135,13 @@ impl ArtifactServer {
     }
 
     async fn check(&self, from: MemberId, check: Check, stream: &mut (impl AsyncWrite + Unpin)) -> std::io::Result<()> {
+        if let Check::Vouch { task, digest, member } = check
+            && let Some(file) = self.store.offered(from, task, &digest).and(self.store.offered(member, task, &digest))
+        {
+            Answer::Here { size_bytes: file.size_bytes() }.write(stream).await?;
+            return stream.shutdown().await;
+        }
+
         match check {
             Check::Prove { task, digest, challenge } if self.allows(from, task, digest).await? => {
                 match self.store.respond(digest, challenge).await? {

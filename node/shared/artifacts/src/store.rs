@@ -100,6 +100,7 @@ pub(super) struct Inner {
     pub(super) progress: crate::progress::Registry,
     pub(super) sent: crate::metering::Counters,
     pub(super) outages: crate::outages::Outages,
+    pub(super) offers: crate::sealed::Offers,
     pub(super) task_projects: crate::chunked::lists::TaskProjects,
 }
 
@@ -155,6 +156,7 @@ impl ArtifactStore {
             progress: Default::default(),
             sent: Default::default(),
             outages: Default::default(),
+            offers: Default::default(),
             task_projects: Default::default(),
         };
 

@@ -5,6 +5,7 @@ use crate::protocol::{
     Answer, BYTES_FOLLOW, Chunked, LIST_FOLLOWS, LIST_PENDING, MANIFEST_FOLLOWS, NAMING_LIST_FOLLOWS, TIMED_BYTES_MIN,
     Transfer,
 };
+use crate::sealed::OfferedFile;
 use crate::serve::ArtifactServer;
 use crate::store::ArtifactStore;
 use adapter_contract::contract::RunKey;
@@ -112,14 +113,16 @@ impl ArtifactServer {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin + Send),
     ) -> io::Result<()> {
         let (Chunked::List { task, digest, .. } | Chunked::Ranges { task, digest }) = request;
-        if !self.allows(from, task, digest).await? {
+        let offered = self.store.offered(from, task, &digest);
+        if offered.is_none() && !self.allows(from, task, digest).await? {
             tracing::warn!(member = %from, task_id = %task, %digest, "denied unauthorized artifact request");
             Answer::Denied.write(stream).await?;
             return stream.shutdown().await;
         }
 
         let server = self.clone();
-        let opened = match spawn_blocking(move || server.open(digest, request)).await? {
+        let file = offered.clone();
+        let opened = match spawn_blocking(move || server.open(digest, file, request)).await? {
             Ok(opened) => opened,
             Err(error) => {
                 self.store.note_failure(&digest, &error);
@@ -135,7 +138,7 @@ impl ArtifactServer {
 
         match payload {
             Payload::Bytes(first, rest) => return self.send_bytes(from, task, digest, first, rest, stream).await,
-            Payload::List => self.send_list(from, task, digest, stream).await?,
+            Payload::List => self.send_list(from, task, digest, offered, stream).await?,
             Payload::Ranges(source) => self.send_ranges(from, task, digest, source, stream).await?,
         }
         stream.shutdown().await
@@ -144,14 +147,17 @@ impl ArtifactServer {
     /// Returns the size to announce and what follows it, or `None` if the artifact is absent. Blocking.
     ///
     /// A read that broke the previous stream is repeated here, where its cause can still be reported.
-    fn open(&self, digest: ContentDigest, request: Chunked) -> io::Result<Option<(u64, Payload)>> {
-        if !self.store.has(&digest) {
-            return Ok(None);
-        }
-
+    fn open(
+        &self,
+        digest: ContentDigest,
+        offered: Option<OfferedFile>,
+        request: Chunked,
+    ) -> io::Result<Option<(u64, Payload)>> {
         let is_folder = self.store.is_named_by_manifest(&digest);
-        let source = match request {
-            Chunked::Ranges { .. } if is_folder => self.store.view(&digest)?.map(View::into_body),
+        let source = match (offered, request) {
+            (Some(file), _) => Some(file.into_source()),
+            _ if !self.store.has(&digest) => None,
+            (_, Chunked::Ranges { .. }) if is_folder => self.store.view(&digest)?.map(View::into_body),
             _ => self.store.source(&digest)?,
         };
         let Some(source) = source else { return Ok(None) };
@@ -219,10 +225,15 @@ impl ArtifactServer {
         from: MemberId,
         task: TaskId,
         digest: ContentDigest,
+        offered: Option<OfferedFile>,
         stream: &mut (impl AsyncWrite + Unpin + Send),
     ) -> io::Result<()> {
         let store = self.store.clone();
         let mut listing = spawn_blocking(move || {
+            if let Some(file) = offered {
+                return Ok(((NAMING_LIST_FOLLOWS, file.naming_list()), None));
+            }
+
             // What it sends back may reuse these chunks.
             store.add_holder(from, &digest);
             encoded_list(&store, &digest).map(|list| (list, store.scope_of_task(task)))

@@ -14,7 +14,7 @@ pub(crate) use catalog::{Catalog, Summary};
 pub(crate) use view::View;
 
 use crate::objects::{ID_BYTES, ObjectId, Salt};
-use adapter_files::chunks::ENTRY_BYTES;
+use adapter_files::chunks::{ChunkList, ENTRY_BYTES};
 use adapter_files::store::{Chunk, FolderManifest, Naming};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
@@ -161,6 +161,21 @@ impl Layout {
     /// The same artifact, with the objects that its chunks have in this store.
     pub fn with_rows(&self, rows: Vec<(Chunk, ObjectId)>) -> Arc<Self> {
         Self::new(Table { form: self.table.form, size_bytes: self.table.size_bytes, rows }, self.manifest.clone())
+    }
+
+    /// Whether a layout from another region is consistent, and has the name `digest` unless that covers its bytes.
+    pub fn may_be_named(&self, digest: &ContentDigest) -> bool {
+        let chunks = self.table.chunks();
+        let is_consistent = match &self.manifest {
+            Some(manifest) => chunks == manifest.chunks() && self.table.size_bytes == manifest.archive_bytes(),
+            None => self.table.size_bytes == chunks.iter().map(|chunk| chunk.size_bytes).sum::<u64>(),
+        };
+
+        let name = match self.table.form {
+            Form::Listed(sha256) => Some(ChunkList::of(&chunks).name(sha256)),
+            _ => self.named_folder().map(|folder| folder.digest()),
+        };
+        is_consistent && chunks.iter().all(Chunk::is_valid) && name.is_none_or(|name| name == *digest)
     }
 
     /// The folder, if the artifact is named by its manifest.

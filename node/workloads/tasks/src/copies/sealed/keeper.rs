@@ -1,31 +1,24 @@
 //! The keeper's side: stores the parts of other origins' copies, until their space is needed.
 
 use crate::service::{TaskService, origin_of_id};
-use cpi::ids::{ContentDigest, MemberId, TaskId};
-use node_artifacts::{ArtifactFetcher, PinOwner};
+use cpi::ids::{MemberId, TaskId};
+use node_artifacts::{ArtifactFetcher, PinOwner, SealedPart};
 use node_mesh::Endpoint;
 use node_telemetry::spawn::{spawn_blocking, spawn_task};
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Fetches a part from the caller. The response is false while that goes on.
-pub(super) const KEEP: Endpoint<(TaskId, Part), bool> =
+pub(super) const KEEP: Endpoint<(TaskId, SealedPart), bool> =
     Endpoint::new("tasks.keep_sealed").timeout(Duration::from_secs(30));
 /// Whether all of these parts are whole.
-pub(super) const HAS: Endpoint<(TaskId, Vec<Part>), bool> =
+pub(super) const HAS: Endpoint<(TaskId, Vec<SealedPart>), bool> =
     Endpoint::new("tasks.has_sealed").bytes_max(2 << 20, 1 << 10);
 pub(super) const DROP: Endpoint<TaskId, ()> = Endpoint::new("tasks.drop_sealed");
 
 /// How long a request waits for a transfer before it reports that the transfer continues.
 const TRANSFER_WAIT: Duration = Duration::from_secs(20);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Part {
-    pub digest: ContentDigest,
-    pub size_bytes: u64,
-}
 
 #[derive(Clone)]
 pub(super) struct Keeper {
@@ -49,7 +42,7 @@ impl Keeper {
         });
     }
 
-    async fn keep(self, origin: MemberId, pin: TaskId, part: Part) -> io::Result<bool> {
+    async fn keep(self, origin: MemberId, pin: TaskId, part: SealedPart) -> io::Result<bool> {
         // Otherwise a member could add to the pin of another origin's task.
         if origin_of_id(pin) != origin {
             return Err(io::Error::other("the id of the copy is not the caller's"));

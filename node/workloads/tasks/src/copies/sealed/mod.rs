@@ -3,7 +3,7 @@
 //!
 //! Such work returns from the escrow after a restore, and only its origin needs its inputs then. So the copy is
 //! encrypted (`node_artifacts::SealKey`), and its key is in escrow with the task. One of the escrow's holders is its
-//! *keeper*. The origin makes the copy part by part, checks it every hour, and has it deleted at the task's end. If
+//! *keeper*. The origin makes the copy, checks it every hour, and has it deleted at the task's end. If
 //! that request is lost, the keeper's retention deletes it, as a task that its origin does not know.
 
 mod keeper;
@@ -22,10 +22,10 @@ use consensus_core::admission::TaskKind;
 use cpi::ids::{ContentDigest, MemberId, RegionName, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::{Durability, TaskDocument};
-use keeper::{DROP, HAS, KEEP, Keeper, Part};
+use keeper::{DROP, HAS, KEEP, Keeper};
 use node_api::access::Owner;
 use node_api::time::now_ms;
-use node_artifacts::{ArtifactFetcher, FetchError, PinOwner, PutError, SealKey, SealPosition};
+use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, SealKey, SealedPart, UnsealError};
 use node_mesh::CallError;
 use node_telemetry::spawn::spawn_blocking;
 use rows::{SEALED, SealedCopy};
@@ -33,13 +33,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// By this age most tasks have ended, or a provider is fetching their inputs. A task that waits for others with large
 /// inputs gets its copy at once.
 const AGE_MS_MIN: u64 = 30_000;
 const CHECK_EVERY_MS: u64 = 3_600_000;
-const PART_BYTES: u64 = 512 << 20;
 /// A keeper whose store is full loses each copy to the next, so a task gets only this many after a start of the node.
 const COPIES_MAX: u32 = 4;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -73,8 +73,8 @@ pub(super) struct SealedInputs {
     fetcher: ArtifactFetcher,
     settings: CopySettings,
     histories: Mutex<BTreeMap<TaskId, History>>,
-    /// Held while a part takes space here.
-    sending: tokio::sync::Mutex<()>,
+    /// Held while inputs are encrypted, which takes a core.
+    sealing: tokio::sync::Mutex<()>,
 }
 
 fn failed_call(error: CallError) -> RepairError {
@@ -86,7 +86,7 @@ impl SealedInputs {
         Keeper { service: Arc::clone(service), fetcher: fetcher.clone() }.serve();
 
         let service = Arc::clone(service);
-        Arc::new(Self { service, fetcher, settings, histories: Mutex::default(), sending: Default::default() })
+        Arc::new(Self { service, fetcher, settings, histories: Mutex::default(), sealing: Default::default() })
     }
 
     fn open_work(&self, id: TaskId) -> Result<Option<OpenWork>, RepairError> {
@@ -160,8 +160,6 @@ impl SealedInputs {
         SEALED.remove(self.service.store_of_records(), &id).await?;
         self.unpause(id).await?;
 
-        let store = self.fetcher.store().clone();
-        spawn_blocking(move || store.unpin(PinOwner::Task(copy.pin))).await??;
         if let Err(error) = self.service.parts.mesh.call(DROP, copy.keeper, &copy.pin).await {
             tracing::debug!(task_id = %id, member = %copy.keeper, %error, "failed to delete a copy of inputs");
         }
@@ -178,77 +176,59 @@ impl SealedInputs {
 
     /// Sends the parts that the keeper lacks, for as long as the task needs the copy.
     async fn send(&self, id: TaskId, mut copy: SealedCopy, digests: Vec<ContentDigest>) -> Result<(), RepairError> {
-        while let Some(position) = copy.next {
-            let _sending = self.sending.lock().await;
+        let cancel = CancellationToken::new();
+        let _cancel_on_drop = cancel.clone().drop_guard();
+        let store = self.fetcher.store().clone();
+        let key = copy.key.clone();
+
+        let sealing = self.sealing.lock().await;
+        let sealed = spawn_blocking(move || store.seal(key, &digests, &|| cancel.is_cancelled())).await??;
+        drop(sealing);
+        self.fetcher.store().offer(copy.pin, &[copy.keeper], &sealed);
+
+        for part in sealed.parts() {
             if self.open_work(id)?.is_none_or(|work| !work.is_unprotected) {
                 return self.discard(id, copy).await;
             }
-
-            let store = self.fetcher.store().clone();
-            let (key, digests) = (copy.key.clone(), digests.clone());
-            let (part, next) =
-                match spawn_blocking(move || store.seal_part(&key, &digests, position, PART_BYTES)).await? {
-                    Ok((part, next)) => (Part { digest: part.digest, size_bytes: part.size_bytes }, next),
-                    Err(PutError::Source(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                        self.discard(id, copy).await?;
-                        return Err(error.into());
-                    }
-                    Err(error) => return Err(io::Error::other(error).into()),
-                };
-
-            let sent = self.send_part(&copy, part).await;
-            let store = self.fetcher.store().purging();
-            spawn_blocking(move || store.release(PinOwner::Task(copy.pin), &part.digest)).await??;
-            sent?;
-
-            copy.parts.push(part);
-            copy.next = next;
-            self.store(id, &copy).await?;
+            while !self.service.parts.mesh.call(KEEP, copy.keeper, &(copy.pin, part)).await.map_err(failed_call)? {}
         }
-        Ok(())
+
+        copy.parts = sealed.parts();
+        self.store(id, &copy).await
     }
 
-    async fn send_part(&self, copy: &SealedCopy, part: Part) -> Result<(), RepairError> {
-        let store = self.fetcher.store().clone();
-        let SealedCopy { pin, keeper, .. } = *copy;
-        spawn_blocking(move || store.pin(PinOwner::Task(pin), [part.digest], [keeper])).await??;
-
-        while !self.service.parts.mesh.call(KEEP, keeper, &(pin, part)).await.map_err(failed_call)? {}
+    /// Returns `Err(None)` if the keeper does not have the part.
+    async fn fetch_part(&self, id: TaskId, copy: &SealedCopy, part: SealedPart) -> Result<(), Option<RepairError>> {
+        // An error would lose the chunks that have returned, so a lost link is waited for here.
+        while let Err(error) = self.fetcher.fetch(copy.keeper, copy.pin, part.digest, part.size_bytes).await {
+            let is_member = self.service.parts.members.load().get(&copy.keeper).is_some_and(|it| it.active);
+            match error {
+                FetchError::Store(error) => return Err(Some(io::Error::other(error).into())),
+                FetchError::Unreachable { .. } if is_member && self.open_work(id)?.is_some() => {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                _ => return Err(None),
+            }
+        }
         Ok(())
     }
 
     /// Fetches and opens the copy. Returns false if the keeper does not have all of it.
-    async fn bring_home(&self, work: &OpenWork, copy: &SealedCopy) -> Result<bool, RepairError> {
-        let store = self.fetcher.store();
-        let mut unsealer = store.unsealer(copy.key.clone(), PinOwner::Task(work.id));
+    async fn bring_home(&self, id: TaskId, copy: &SealedCopy) -> Result<bool, RepairError> {
+        let pin = move |store: &ArtifactStore, digests| store.pin(PinOwner::Task(id), digests, []);
+        let fetch = |part| self.fetch_part(id, copy, part);
 
-        for part in copy.parts.iter().copied() {
-            // An error would lose the chunks that have returned, so a lost link is waited for here.
-            while let Err(error) = self.fetcher.fetch(copy.keeper, copy.pin, part.digest, part.size_bytes).await {
-                let is_member = self.service.parts.members.load().get(&copy.keeper).is_some_and(|it| it.active);
-                match error {
-                    FetchError::Store(error) => return Err(io::Error::other(error).into()),
-                    FetchError::Unreachable { .. } if is_member && self.open_work(work.id)?.is_some() => {
-                        tokio::time::sleep(RETRY_PAUSE).await;
-                    }
-                    _ => return Ok(false),
-                }
-            }
-
-            let store = store.purging();
-            let open = move || {
-                unsealer.open_part(&part.digest)?;
-                store.remove_if_unused(&part.digest).map(|_| unsealer)
-            };
-            unsealer = spawn_blocking(open).await??;
+        match self.fetcher.store().unseal(copy.key.clone(), &copy.parts, pin, fetch).await {
+            Ok(()) => Ok(true),
+            Err(UnsealError::Fetch(error)) => error.map_or(Ok(false), Err),
+            Err(UnsealError::Open(error)) => Err(error.into()),
         }
-        Ok(true)
     }
 
     /// Makes sure that this region has the inputs, and lets a restored task go on. Returns false if they are lost.
     async fn ensure_at_home(&self, work: &OpenWork, copy: &mut SealedCopy) -> Result<bool, RepairError> {
         let was_missing = self.inputs_at_home(work).await?.is_none();
-        if was_missing && (copy.next.is_some() || !self.bring_home(work, copy).await?) {
+        if was_missing && (!copy.is_complete() || !self.bring_home(work.id, copy).await?) {
             return Ok(false);
         }
 
@@ -308,7 +288,6 @@ impl SealedInputs {
             key: SealKey::random(),
             inputs,
             parts: Vec::new(),
-            next: Some(SealPosition::default()),
             at_home_ms: now_ms(),
         }))
     }
@@ -327,7 +306,7 @@ impl SealedInputs {
             Some(copy) => self.check(&work, copy).await?,
             None => None,
         };
-        let is_wanted = copy.as_ref().map_or(work.is_unprotected, |copy| copy.next.is_some());
+        let is_wanted = copy.as_ref().map_or(work.is_unprotected, |copy| !copy.is_complete());
         if is_wanted && let Some(digests) = self.inputs_at_home(&work).await?.filter(|digests| !digests.is_empty()) {
             self.complete(&work, copy, digests).await?;
         }

@@ -1,12 +1,11 @@
 //! The origin's record of each copy, and the wait of a restored task for its inputs.
 
-use super::keeper::Part;
 use crate::service::TaskService;
 use consensus_core::negotiation::Negotiator;
 use consensus_store::{Records, StoreError};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use node_artifacts::{SealKey, SealPosition};
+use node_artifacts::{SealKey, SealedPart};
 use node_storage::{Table, restore, tables};
 use serde::{Deserialize, Serialize};
 
@@ -23,18 +22,20 @@ pub(super) struct SealedCopy {
     pub key: SealKey,
     /// The digest of the list of its artifacts.
     pub inputs: ContentDigest,
-    /// Those that the keeper has confirmed.
-    pub parts: Vec<Part>,
-    /// `None` once the copy is complete.
-    pub next: Option<SealPosition>,
+    /// Empty until the keeper has confirmed all of them.
+    pub parts: Vec<SealedPart>,
     /// When the origin last knew that it had all of the inputs itself, in Unix ms.
     pub at_home_ms: u64,
 }
 
 impl SealedCopy {
+    pub fn is_complete(&self) -> bool {
+        !self.parts.is_empty()
+    }
+
     /// Whether a restore since then may have lost the inputs, which this copy can replace.
     pub fn is_awaited(&self, records: &Records) -> Result<bool, StoreError> {
-        Ok(self.next.is_none() && restore::last(records)?.is_some_and(|last| last.restored_at_ms > self.at_home_ms))
+        Ok(self.is_complete() && restore::last(records)?.is_some_and(|last| last.restored_at_ms > self.at_home_ms))
     }
 }
 
@@ -52,7 +53,7 @@ pub(crate) fn pause_tasks(records: &Records, machine: &mut Negotiator) -> Result
 impl TaskService {
     /// Whether another region has confirmed an encrypted copy of all inputs of a task or an array.
     pub(crate) fn has_sealed_inputs(&self, id: TaskId) -> bool {
-        matches!(SEALED.get(self.store_of_records(), &id), Ok(Some(SealedCopy { next: None, .. })))
+        matches!(SEALED.get(self.store_of_records(), &id), Ok(Some(copy)) if copy.is_complete())
     }
 
     /// Fails while the inputs of an array or a waiting task have yet to return.
