@@ -4181,6 +4181,7 @@ export interface components {
 			created_at: string;
 			created_by: string;
 			digest?: string | null;
+			encrypted_in?: string[];
 			files?: number | null;
 			listed_digest?: string | null;
 			lost_in?: string[];
@@ -5916,6 +5917,7 @@ export interface components {
 				created_at: string;
 				created_by: string;
 				digest?: string | null;
+				encrypted_in?: string[];
 				files?: number | null;
 				listed_digest?: string | null;
 				lost_in?: string[];

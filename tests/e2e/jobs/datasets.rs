@@ -109,6 +109,17 @@ async fn an_upload_gets_a_second_copy_where_that_is_allowed() {
     assert!(shown.contains("second copy: no charge, in r2"), "{shown}");
     ring.wait_for(0, "/v1/datasets/words", has("/stored_in", json!(["r0", "r2"]))).await;
 
+    let words = show(&ring, "words");
+    assert_eq!(words["encrypted_in"], json!(["r2"]));
+    await_cache(&ring, 2, &["an encrypted copy of r0"]).await;
+    let manifest = format!("/v1/artifacts/{}", words["digest"].as_str().unwrap());
+    let refusal = ring.client(2).unwrap().get(&manifest, Vec::new()).await.unwrap_err();
+    assert!(matches!(refusal, node_cli::CliError::Problem(ref problem) if problem.status == 404), "{refusal:?}");
+
+    // The run waits until r0 has opened the only copy.
+    ok(&ring, "data delete words --from r0 -y");
+    assert_eq!(run(&ring, &reader("restored", "words", "cat in/text > out", &["r2"])).await, "one");
+
     // Only r1 is cleared for it, and only r2 is trusted with copies.
     let shown = cli(&ring, "data put notes notes --classification internal").output().unwrap();
     assert!(shown.status.success() && String::from_utf8_lossy(&shown.stderr).contains("notes@1 has one copy: its"));

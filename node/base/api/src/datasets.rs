@@ -39,6 +39,9 @@ pub struct DatasetView {
     pub pools: Vec<String>,
     /// The regions that store it until it is deleted, such as `beijing`.
     pub stored_in: Vec<String>,
+    /// Those among them that have only an encrypted copy, which they cannot read and runs do not use.
+    #[serde(default)]
+    pub encrypted_in: Vec<String>,
     /// `stored`; `one_copy` if a second copy is lost or not made yet; or `lost` if no region has a whole one.
     #[serde(default)]
     pub state: String,

@@ -52,6 +52,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "projects of machines", format: 6, run: operations::run },
     Step { name: "releases of elastic machines", format: 6, run: elastic::run },
     Step { name: "purges of datasets", format: 6, run: datasets::run },
+    Step { name: "keepers of datasets", format: 6, run: datasets::mark_keepers },
     Step { name: "secrets of services", format: 6, run: services::run },
     Step { name: "documents of workspaces", format: 6, run: workspaces::run },
     Step { name: "terms of pools without a price", format: 6, run: prices::run },

@@ -187,12 +187,11 @@ impl Datasets {
             VERSIONS.delete(&mut batch, key);
             ORDERS.delete_within(&mut batch, &version.id);
             lock(&self.obstacles).remove(&version.id);
-            if let Some(content) = &version.content {
-                for member in version.regions().into_iter().chain([self.me]) {
-                    DROPS.put(&mut batch, &(member, version.id), content);
-                    if is_purge {
-                        put_removal(&mut batch, key, version.id, member, *content);
-                    }
+            for member in version.regions().into_iter().chain([self.me]) {
+                let Some(content) = version.content_for(member) else { continue };
+                DROPS.put(&mut batch, &(member, version.id), &content);
+                if is_purge {
+                    put_removal(&mut batch, key, version.id, member, content);
                 }
             }
         }
@@ -239,14 +238,19 @@ impl Datasets {
         let order = Order { project, name, version: number, failure: None, automatic_ms, hour_micro_max };
         self.update(key, |version, batch| {
             // The owner may have deleted a copy since the loop read the version.
-            if automatic.is_some() && version.wanted_copies(self.me) < 2 && !version.lost_in.contains(&member) {
+            let has_had_copy = version.stored_in.contains(&member) || version.lost_in.contains(&member);
+            if automatic.is_some() && version.wanted_copies(self.me) < 2 && !has_had_copy {
                 return;
             }
             ORDERS.put(batch, &(version.id, member), &order);
             DROPS.delete(batch, &(member, version.id));
             REMOVALS.delete(batch, &(member, version.id));
             // So that a deletion reaches an incomplete copy.
-            version.note_reader(member);
+            if automatic.is_some() && version.gets_ciphertext(member, self.me) {
+                version.add_keeper(member);
+            } else {
+                version.note_reader(member);
+            }
         })
         .await?;
 
@@ -266,8 +270,10 @@ impl Datasets {
         member: MemberId,
         is_purge: bool,
     ) -> Result<(), ApiError> {
-        let content = version.content.ok_or_else(|| conflict(format!("{} has no copies", reference(key))))?;
-        let (others, _) = self.grant_all(version, self.me, member, 0).await;
+        let content =
+            version.content_for(member).ok_or_else(|| conflict(format!("{} has no copies", reference(key))))?;
+        let others = version.stored_in.iter().copied().filter(|other| *other != member).collect();
+        let (others, _) = self.grant_all(version, others, self.me, 0).await;
         let mut is_last = false;
         self.update(key, |version, batch| {
             is_last = version.stored_in.contains(&member) && !others.iter().any(|it| version.stored_in.contains(it));
@@ -276,6 +282,7 @@ impl Datasets {
                 let wanted = version.wanted_copies(self.me);
                 version.stored_in.retain(|stored| *stored != member);
                 version.lost_in.retain(|lost| *lost != member);
+                version.set_keeper(member, None);
 
                 let left = u8::try_from(version.stored_in.len()).unwrap_or(u8::MAX).max(1);
                 if !was_lost && left < wanted {
@@ -298,18 +305,17 @@ impl Datasets {
         Ok(self.send_drops(Some(self.me)).await?)
     }
 
-    /// Asks the regions with a copy, other than `except`, to let `reader` fetch it. Returns those that did, and whether
-    /// another may do so later. `bought` is the number of the quote for egress that was bought for this, or 0.
-    async fn grant_all(
+    /// Asks the regions in `asked` to let `reader` fetch their copies. Returns those that did, and whether another may do
+    /// so later. `bought` is the number of the quote for egress that was bought for this, or 0.
+    pub(crate) async fn grant_all(
         &self,
         version: &Version,
+        mut asked: Vec<MemberId>,
         reader: MemberId,
-        except: MemberId,
         bought: u32,
     ) -> (Vec<MemberId>, bool) {
         let grant = Grant { id: version.id, reader, egress: Some(bought) };
-        let mut asked = version.stored_in.clone();
-        asked.retain(|member| *member != except && self.parts.members.load().contains_key(member));
+        asked.retain(|member| self.parts.members.load().contains_key(member));
         let count = asked.len();
         asked.retain(|member| self.is_reachable(*member));
         let calls: Vec<_> = asked.iter().map(|member| self.parts.mesh.call(GRANT, *member, &grant)).collect();
@@ -332,14 +338,22 @@ impl Datasets {
         cover: Cover,
     ) -> Result<Access, Reason> {
         let bought = self.buy_egress(key, version, reader, cover).await?;
-        let (sources, may_recover) = self.grant_all(version, reader, reader, bought).await;
-        if sources.is_empty() && may_recover {
-            let regions: Vec<String> = version.stored_in.iter().map(|member| self.region(*member)).collect();
-            let why = format!("it is stored in {}, and no copy can be reached", regions.join(", "));
-            return Err(Reason::new(ReasonCode::PeerUnreachable, why));
-        }
+        let others = version.readable_in().into_iter().filter(|member| *member != reader).collect();
+        let (sources, mut may_recover) = self.grant_all(version, others, reader, bought).await;
+
         let project = self.project_for(reader, &key.0)?;
-        Ok(Access { content, ticket: ticket(self.me, version.id, reader), sources, project })
+        let mut access =
+            Access { content, ticket: ticket(self.me, version.id, reader), sources, project, encrypted: None };
+        if access.sources.is_empty() {
+            may_recover |= self.fall_back_to_keepers((key, version), reader, &mut access).await?;
+        }
+        if access.sources.is_empty() && may_recover { Err(self.unreachable_copies(version)) } else { Ok(access) }
+    }
+
+    pub(crate) fn unreachable_copies(&self, version: &Version) -> Reason {
+        let regions: Vec<String> = version.stored_in.iter().map(|member| self.region(*member)).collect();
+        let why = format!("it is stored in {}, and no copy can be reached", regions.join(", "));
+        Reason::new(ReasonCode::PeerUnreachable, why)
     }
 
     /// Lets a region that takes part in a task read one of the task's datasets.
@@ -385,9 +399,12 @@ impl Datasets {
             }
             reserved => reserved?,
         };
-        let access = self.access(&key, &version, content, from, Cover::Estimate).await?;
+        let access = match self.access(&key, &version, content, from, Cover::Estimate).await {
+            Err(reason) if reason.code == ReasonCode::WaitingForInputs => return Ok(Opened::Restoring(reason.detail)),
+            access => access?,
+        };
         // After an adoption, a region that stores the only copy asks too.
-        let is_own_copy = version.stored_in.contains(&from) && open.origin != self.me;
+        let is_own_copy = version.readable_in().contains(&from) && open.origin != self.me;
         if access.sources.is_empty() && !is_own_copy {
             return refused("no region has a whole copy any more; upload it again with `causeway data put`");
         }
@@ -416,6 +433,8 @@ impl Datasets {
         let (left, stored): (Vec<MemberId>, Vec<MemberId>) =
             version.stored_in.iter().partition(|it| self.has_left(**it));
         view.stored_in = stored.iter().map(|member| self.region(*member)).collect();
+        let encrypted = stored.iter().filter(|member| version.encrypted_in(**member).is_some());
+        view.encrypted_in = encrypted.map(|member| self.region(*member)).collect();
         view.lost_in = version.lost_in.iter().chain(&left).map(|member| self.region(*member)).collect();
         view.copies = version.wanted_copies(self.me);
         view.up_to = version.cost_limit().filter(|_| view.copies > 1).map(<[_]>::to_vec);
@@ -458,7 +477,7 @@ impl Datasets {
     pub(crate) async fn full_view(&self, entry: &Entry) -> Result<DatasetView, Reason> {
         let (mut view, version) = (self.view(entry)?, &entry.1);
         let Some(Content { digest, .. }) = version.content else { return Ok(view) };
-        let mut asked = [&version.stored_in[..], &version.readers[..]].concat();
+        let mut asked = [&version.readable_in()[..], &version.readers[..]].concat();
         asked.retain(|member| self.is_reachable(*member));
         asked.sort_unstable();
         asked.dedup();

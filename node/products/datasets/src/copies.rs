@@ -1,29 +1,17 @@
 //! The copies that this region stores, for itself or for other homes. They are never evicted.
 
-use crate::protocol::{CopyHealth, CopyStatus, Grant, Keep, cache_key, ticket};
+use crate::protocol::{CopyHealth, Grant, cache_key, ticket};
 use crate::rows::{COPIES, Content, SALES, StoredCopy};
 use crate::transfer::{sha256_manifest, stored_artifacts};
 use crate::{Datasets, failed};
-use adapter_contract::sync::lock;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::ByteSize;
-use node_artifacts::{ArtifactStore, PinOwner, Progress};
-use node_telemetry::background;
+use node_artifacts::{ArtifactStore, PinOwner};
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
-use tokio_util::sync::CancellationToken;
 
 /// Maximum number of copies that one other region may have here.
 const GUEST_COPIES_MAX: usize = 10_000;
-const LABEL_CHARS_MAX: usize = 100;
-
-/// A copy on its way here.
-pub(crate) struct Fetching {
-    progress: Progress,
-    result: OnceLock<Result<(), Reason>>,
-    cancel: CancellationToken,
-}
 
 pub(crate) fn health(store: &ArtifactStore, copy: Option<&StoredCopy>) -> CopyHealth {
     let Some(copy) = copy else { return CopyHealth::Absent };
@@ -76,7 +64,7 @@ impl Datasets {
     }
 
     /// The caller holds the lock.
-    async fn complete(&self, home: MemberId, id: TaskId, copy: StoredCopy) -> Result<bool, Reason> {
+    pub(crate) async fn complete(&self, home: MemberId, id: TaskId, copy: StoredCopy) -> Result<bool, Reason> {
         let (content, pin) = (copy.content, copy.pin);
         let pin_all = move |store: &ArtifactStore| -> Result<Option<Vec<ContentDigest>>, Reason> {
             let Some(digests) = stored_artifacts(store, content)? else { return Ok(None) };
@@ -179,90 +167,10 @@ impl Datasets {
         Err(Reason::new(ReasonCode::StagingFull, format!("{} {why}", self.region(self.me))))
     }
 
-    async fn serves(&self, home: MemberId) -> Result<bool, Reason> {
-        let known = self.parts.members.load().get(&home).filter(|it| it.active).map(|it| it.place.region.clone());
-        let Some(region) = known.filter(|_| home != self.me) else { return Ok(home == self.me) };
-        self.parts.negotiation.inspect(move |machine| machine.provider().serves_region(&region)).await.map_err(failed)
-    }
-
-    /// Starts fetching a copy, or returns how far that is.
-    pub(crate) async fn keep(self: &Arc<Self>, home: MemberId, keep: Keep) -> Result<CopyStatus, Reason> {
-        let Keep { id, label, project, access, hour_micro_max } = keep;
-        let _lock = self.copies_lock.lock().await;
-        let stored = self.copy(home, id)?;
-        let running = lock(&self.fetching).get(&(home, id)).cloned();
-        if let Some(running) = running {
-            let Some(result) = running.result.get().cloned() else {
-                return Ok(CopyStatus::Fetching(running.progress.view().done_bytes));
-            };
-            lock(&self.fetching).remove(&(home, id));
-            match (result, stored) {
-                (Err(reason), _)
-                    if matches!(reason.code, ReasonCode::PeerUnreachable | ReasonCode::WaitingForInputs) =>
-                {
-                    return Ok(CopyStatus::Waiting(reason.detail));
-                }
-                (Err(reason), _) => return Ok(CopyStatus::Failed(reason.detail)),
-                (Ok(()), Some(copy)) => {
-                    self.forget_shares(home, &copy);
-                    if !self.complete(home, id, copy).await? {
-                        return Ok(CopyStatus::Failed("a part does not match the dataset's manifest".into()));
-                    }
-                }
-                (Ok(()), None) => {}
-            }
-        }
-        let copy = match self.copy(home, id)? {
-            Some(copy) if copy.content != access.content => {
-                return Ok(CopyStatus::Failed("its content differs".into()));
-            }
-            Some(copy) => {
-                if copy.is_complete && self.complete(home, id, copy.clone()).await? {
-                    return Ok(CopyStatus::Complete);
-                }
-                copy
-            }
-            None => {
-                if !self.serves(home).await? {
-                    let (here, there) = (self.region(self.me), self.region(home));
-                    return Ok(CopyStatus::Failed(format!("{here} does not serve {there}")));
-                }
-                if let Err(reason) = self.check_guest_room(home, access.content.size_bytes) {
-                    return Ok(CopyStatus::Failed(reason.detail));
-                }
-                let whole_rent = match self.price_guest_copy(home, access.content.size_bytes, hour_micro_max).await {
-                    Ok(rent) => rent,
-                    Err(reason) => return Ok(CopyStatus::Failed(reason.detail)),
-                };
-
-                let label = label.chars().filter(|c| !c.is_control()).take(LABEL_CHARS_MAX).collect();
-                let mut copy = StoredCopy::new(access.content, label, project.filter(|_| home == self.me));
-                copy.whole_rent = whole_rent;
-                COPIES.store(self.records(), &(home, id), &copy).await.map_err(failed)?;
-                copy
-            }
-        };
-        let cancel = self.parts.stop.child_token();
-        let fetching = Arc::new(Fetching {
-            progress: self.store().progress(copy.pin),
-            result: OnceLock::new(),
-            cancel: cancel.clone(),
-        });
-        lock(&self.fetching).insert((home, id), Arc::clone(&fetching));
-        let (this, pin) = (Arc::clone(self), copy.pin);
-        let fetch = async move {
-            let result = this.fetch(home, &access, pin, &fetching.progress).await;
-            let _ = fetching.result.set(result);
-        };
-        background::spawn_finite("dataset_copy", cancel.run_until_cancelled_owned(fetch));
-        Ok(CopyStatus::Fetching(0))
-    }
-
-    /// Pins a copy under the reader's ticket. The pin expires like that of an ended task.
-    pub(crate) async fn grant(&self, home: MemberId, grant: Grant) -> Result<bool, Reason> {
-        let Grant { id, reader, .. } = grant;
-        let _lock = self.copies_lock.lock().await;
-        let Some(mut copy) = self.copy(home, id)?.filter(|copy| copy.is_complete) else { return Ok(false) };
+    /// Records that the reader of `grant` may fetch a complete copy, and returns that. The caller holds the lock.
+    pub(crate) async fn admit_reader(&self, home: MemberId, grant: &Grant) -> Result<Option<StoredCopy>, Reason> {
+        let Grant { id, reader, .. } = *grant;
+        let Some(mut copy) = self.copy(home, id)?.filter(|copy| copy.is_complete) else { return Ok(None) };
 
         let is_new_reader = !copy.readers.contains(&reader);
         if is_new_reader {
@@ -271,10 +179,18 @@ impl Datasets {
             }
             copy.readers.push(reader);
         }
-        if self.accept_egress(&mut copy, &grant) || is_new_reader {
+        if self.accept_egress(&mut copy, grant) || is_new_reader {
             COPIES.store(self.records(), &(home, id), &copy).await.map_err(failed)?;
         }
         self.watch_egress((home, id), &copy);
+        Ok(Some(copy))
+    }
+
+    /// Pins a copy under the reader's ticket. The pin expires like that of an ended task.
+    pub(crate) async fn grant(&self, home: MemberId, grant: Grant) -> Result<bool, Reason> {
+        let Grant { id, reader, .. } = grant;
+        let _lock = self.copies_lock.lock().await;
+        let Some(copy) = self.admit_reader(home, &grant).await? else { return Ok(false) };
 
         let (content, owner) = (copy.content, PinOwner::Task(ticket(home, id, reader)));
         self.with_store(move |store| {
@@ -306,33 +222,11 @@ impl Datasets {
         is_purge: bool,
     ) -> Result<(), Reason> {
         let guard = self.copies_lock.lock().await;
-        let running = lock(&self.fetching).remove(&(home, id));
-        if let Some(running) = running {
-            running.cancel.cancel();
-        }
+        self.stop_fetching(home, id).await?;
         self.end_sales(home, id).await?;
         self.close_meter((home, id), true).await?;
         if let Some(copy) = self.copy(home, id)? {
-            self.forget_shares(home, &copy);
-
-            let mut siblings = Vec::new();
-            for row in COPIES.rows(self.records()).within(&home) {
-                let ((_, other_id), other) = row.map_err(failed)?;
-                siblings.extend((other_id != id && other.project == copy.project).then_some(other.pin));
-            }
-            let uploads = self.deleter(is_purge);
-            self.with_store(move |store| {
-                let mut own = store.artifacts_of(copy.pin);
-                siblings.into_iter().flat_map(|pin| store.artifacts_of(pin)).for_each(|digest| {
-                    own.remove(&digest);
-                });
-                for reader in &copy.readers {
-                    store.unpin(PinOwner::Task(ticket(home, id, *reader))).map_err(failed)?;
-                }
-                store.unpin(PinOwner::Task(copy.pin)).map_err(failed)?;
-                uploads.forget(copy.project.as_deref(), &Vec::from_iter(own)).map_err(|error| failed(error.detail))
-            })
-            .await?;
+            self.delete_files(home, id, copy, is_purge).await?;
             COPIES.remove(self.records(), &(home, id)).await.map_err(failed)?;
         }
         drop(guard);
@@ -341,5 +235,37 @@ impl Datasets {
             return Ok(());
         }
         self.purge(home, content, is_purge).await
+    }
+
+    /// Deletes the artifacts of `copy` that nothing else needs. The caller holds the lock.
+    pub(crate) async fn delete_files(
+        &self,
+        home: MemberId,
+        id: TaskId,
+        copy: StoredCopy,
+        is_purge: bool,
+    ) -> Result<(), Reason> {
+        self.forget_shares(home, &copy);
+        self.sealings.end_all_of(home, id);
+
+        let mut siblings = Vec::new();
+        for row in COPIES.rows(self.records()).within(&home) {
+            let ((_, other_id), other) = row.map_err(failed)?;
+            siblings.extend((other_id != id && other.project == copy.project).then_some(other.pin));
+        }
+
+        let uploads = self.deleter(is_purge);
+        self.with_store(move |store| {
+            let mut own = store.artifacts_of(copy.pin);
+            siblings.into_iter().flat_map(|pin| store.artifacts_of(pin)).for_each(|digest| {
+                own.remove(&digest);
+            });
+            for reader in &copy.readers {
+                store.unpin(PinOwner::Task(ticket(home, id, *reader))).map_err(failed)?;
+            }
+            store.unpin(PinOwner::Task(copy.pin)).map_err(failed)?;
+            uploads.forget(copy.project.as_deref(), &Vec::from_iter(own)).map_err(|error| failed(error.detail))
+        })
+        .await
     }
 }

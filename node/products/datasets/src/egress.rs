@@ -208,6 +208,7 @@ impl Datasets {
     }
 
     async fn note_fetched(&self, ticket: TaskId) -> Result<(), Reason> {
+        self.sealings.end(ticket);
         let found = lock(&self.meters).iter().find(|(_, meter)| meter.tickets.contains(&ticket)).map(|(key, _)| *key);
         let Some(key) = found else { return Ok(()) };
 

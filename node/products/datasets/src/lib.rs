@@ -12,7 +12,9 @@
 //!
 //! All calls are idempotent, and `upkeep` repeats them from the home's records until they succeed.
 //! `repair` checks that the copies exist, and orders new ones in the `destinations` that their owner's `quote` covers.
+//! Those regions are `keepers`, and get only ciphertext.
 
+mod arrivals;
 mod backed_up;
 mod catalogue;
 mod copies;
@@ -20,6 +22,8 @@ mod dependants;
 mod destinations;
 mod egress;
 mod holdings;
+mod keepers;
+mod orders;
 mod orphans;
 mod outputs;
 mod protocol;
@@ -30,6 +34,7 @@ mod repair;
 mod restrictions;
 pub mod routes;
 mod rows;
+mod sealing;
 mod settings;
 mod sharing;
 mod snapshots;
@@ -101,9 +106,12 @@ pub struct Datasets {
     /// Held while outputs are added to the catalogue.
     outputs_lock: tokio::sync::Mutex<()>,
     /// The copies that this region is fetching, by home and version id.
-    fetching: Mutex<BTreeMap<(MemberId, TaskId), Arc<copies::Fetching>>>,
+    fetching: Mutex<BTreeMap<(MemberId, TaskId), Arc<arrivals::Fetching>>>,
     /// The last status of the copies that this home has ordered, by version id and region.
     ordered: Mutex<BTreeMap<(TaskId, MemberId), protocol::CopyStatus>>,
+    /// What the keepers among those are fetching.
+    encrypted_orders: Mutex<BTreeMap<(TaskId, MemberId), rows::EncryptedCopy>>,
+    sealings: sealing::Sealings,
     /// The money that is set aside for those copies until billing counts it.
     reserved: Mutex<BTreeMap<(TaskId, MemberId), spending::ReservedCopy>>,
     /// The copies whose transfers this region is charging for.
@@ -129,6 +137,8 @@ impl Datasets {
             outputs_lock: Default::default(),
             fetching: Mutex::default(),
             ordered: Mutex::default(),
+            encrypted_orders: Mutex::default(),
+            sealings: Default::default(),
             reserved: Mutex::default(),
             meters: Mutex::default(),
             obstacles: Mutex::default(),

@@ -29,8 +29,8 @@ const RECONCILED: Table<(), u64> = Table::plain(tables::DATASET_STATE).under(b"z
 /// A page of the copies that the region stores for the caller, after the given one.
 const INVENTORY: Endpoint<Option<TaskId>, Vec<ListedCopy>> =
     Endpoint::new("datasets.inventory").bytes_max(1 << 10, 1 << 20);
-const PAGE_COPIES: usize = 1_000;
-const PAGES_MAX: usize = 20;
+const PAGE_COPIES: usize = 500;
+const PAGES_MAX: usize = 40;
 /// Tasks that ended up to this long before the backup count too, because clocks differ.
 const OVERLAP_MS: u64 = 3_600_000;
 
@@ -40,6 +40,9 @@ struct ListedCopy {
     label: String,
     /// The task, if this is an output that has not been claimed.
     unclaimed: Option<TaskId>,
+    /// The home's note, if the copy is encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
 }
 
 fn names_a_dataset(task: &TaskRecord) -> bool {
@@ -73,7 +76,8 @@ impl Datasets {
         for row in COPIES.rows(self.records()).within(&home) {
             let ((_, id), copy) = row.map_err(failed)?;
             if Some(id) > after && copy.is_complete && page.len() < PAGE_COPIES {
-                page.push(ListedCopy { id, label: copy.label, unclaimed: copy.unclaimed });
+                let note = copy.encryption.map(|encryption| encryption.note);
+                page.push(ListedCopy { id, label: copy.label, unclaimed: copy.unclaimed, note });
             }
         }
         Ok(page)
@@ -167,9 +171,28 @@ impl Datasets {
         copy: &ListedCopy,
         versions: &BTreeMap<TaskId, VersionKey>,
     ) -> Result<(), Reason> {
+        let note = copy.note.as_deref().and_then(|note| self.open_note(copy.id, note));
+        if copy.note.is_some() && note.is_none() {
+            tracing::error!(%member, id = %copy.id, "cannot adopt an encrypted copy: `keys/artifacts.key` lacks its key");
+            return Ok(());
+        }
+        let encrypted = note.as_ref().map(|note| note.copy.clone());
+
+        // The copy may have been encrypted since the backup, or made readable.
+        if let Some(key) = versions.get(&copy.id) {
+            let corrected = self.update(key, |version, _| {
+                let is_listed = version.stored_in.contains(&member) || version.lost_in.contains(&member);
+                if is_listed && version.encrypted_in(member) != encrypted.as_ref() {
+                    version.set_keeper(member, encrypted.clone());
+                }
+            });
+            corrected.await?;
+        }
+
+        // The source of an order that the backup knows may be lost by now, so its result is adopted too.
         let _lock = self.catalogue_lock.lock().await;
         let is_known = PURCHASES.contains(self.records(), &(copy.id, member)).map_err(failed)?
-            || ORDERS.contains(self.records(), &(copy.id, member)).map_err(failed)?
+            || (note.is_none() && ORDERS.contains(self.records(), &(copy.id, member)).map_err(failed)?)
             || DROPS.contains(self.records(), &(member, copy.id)).map_err(failed)?;
         if is_known {
             return Ok(());
@@ -182,7 +205,13 @@ impl Datasets {
                 _ => return Ok(()),
             },
             None => {
-                let content = self.parts.mesh.call(CLAIM, member, &copy.id).await.map_err(failed)?;
+                let (name, content) = match note {
+                    Some(note) => (note.name, Some(note.content)),
+                    None => (
+                        copy.label.parse::<DatasetRef>().map_or_else(|_| "unnamed".to_owned(), |it| it.name),
+                        self.parts.mesh.call(CLAIM, member, &copy.id).await.map_err(failed)?,
+                    ),
+                };
                 if content.is_none() {
                     return Ok(());
                 }
@@ -190,13 +219,13 @@ impl Datasets {
                 // Its restrictions are lost, so it goes nowhere else.
                 let residency = [member, self.me].map(|member| format!("@{member}")).into();
                 let version = Version { residency, ..Version::new(copy.id, content, "unknown") };
-                let name = copy.label.parse::<DatasetRef>().map_or_else(|_| "unnamed".to_owned(), |it| it.name);
                 (self.append(&mut batch, RESTORED_PROJECT, &name, &version)?, version)
             }
         };
 
         tracing::warn!(%member, project = key.0, dataset = reference(&key), "adopted a copy that the backup lacks");
-        version.stored_in.push(member);
+        version.note_stored(member);
+        version.set_keeper(member, encrypted);
         VERSIONS.put(&mut batch, &key, &version);
         self.buy(&mut batch, &key, copy.id, member);
         self.records().commit(batch).await.map_err(failed)

@@ -2,10 +2,11 @@
 //! id needs no secrecy.
 
 use crate::Datasets;
-use crate::rows::Content;
+use crate::rows::{Content, EncryptedCopy, Encryption};
 use consensus_billing::rental::RentalPeriod;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::Reason;
+use node_artifacts::SealKey;
 use node_mesh::Endpoint;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -20,6 +21,8 @@ pub(crate) const OPEN: Endpoint<Open, Opened> = Endpoint::new("datasets.open").t
 pub(crate) const AWAITED: Endpoint<TaskId, bool> = Endpoint::new("datasets.awaited");
 /// Lets a region fetch a stored copy. The response is false if the copy is gone.
 pub(crate) const GRANT: Endpoint<Grant, bool> = Endpoint::new("datasets.grant").timeout(SLOW);
+/// Like [`GRANT`], for a region that gets only ciphertext. Repeat it until that is offered.
+pub(crate) const SEAL: Endpoint<Seal, SealStatus> = Endpoint::new("datasets.seal").timeout(SLOW);
 /// Starts storing a copy, or returns how far that is.
 pub(crate) const KEEP: Endpoint<Keep, CopyStatus> = Endpoint::new("datasets.keep").timeout(SLOW);
 /// The state of the copies with these ids. The region stops charging for those that are not whole.
@@ -59,6 +62,8 @@ pub(crate) enum Opened {
     Granted(Access),
     /// A folder of the site, and the pools that see it.
     Site(String, Vec<String>),
+    /// Only an encrypted copy is left, and the home is restoring it.
+    Restoring(String),
     /// Final. An error of the call is not.
     Refused(String),
 }
@@ -72,6 +77,24 @@ pub(crate) struct Access {
     pub sources: Vec<MemberId>,
     /// The reader may reuse the chunks that it has of this project of the home. Another region gets a pseudonym.
     pub project: String,
+    /// What the sources have in place of `content`. Only the home gets this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<EncryptedCopy>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Seal {
+    pub grant: Grant,
+    pub key: SealKey,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum SealStatus {
+    Running,
+    /// The folder of the parts.
+    Offered(Content),
+    Gone,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -104,6 +127,8 @@ pub(crate) struct Keep {
     /// Only in a home's call to itself.
     pub project: Option<String>,
     pub access: Access,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Encryption>,
     /// The copy is refused unless its rent is known, and at most this many millionths per hour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hour_micro_max: Option<u64>,
@@ -153,6 +178,7 @@ impl Datasets {
         mesh.serve(OPEN, self.clone(), |this, from, open| async move { this.open_for(from, open).await.map_err(text) });
         mesh.serve(AWAITED, self.clone(), |this, _, task| async move { this.awaits(task).map_err(text) });
         mesh.serve(GRANT, self.clone(), |this, from, grant| async move { this.grant(from, grant).await.map_err(text) });
+        mesh.serve(SEAL, self.clone(), |this, from, seal| async move { this.seal(from, seal).await.map_err(text) });
         mesh.serve(KEEP, self.clone(), |this, from, keep| async move { this.keep(from, keep).await.map_err(text) });
         mesh.serve(CHECK, self.clone(), |this, from, ids| async move { this.check(from, ids).await.map_err(text) });
         mesh.serve(CLAIM, self.clone(), |this, from, id| async move { this.claim(from, id).await.map_err(text) });
@@ -176,6 +202,7 @@ golden::calls!(
     OPEN,
     AWAITED,
     GRANT,
+    SEAL,
     KEEP,
     CHECK,
     CLAIM,

@@ -154,7 +154,7 @@ impl Datasets {
         let whole = match (&copy.whole_rent, open) {
             (Some(whole), _) => return Ok(whole.clone()),
             (None, Some(sale)) => sale.period.clone(),
-            (None, None) => self.price(home, copy.content.size_bytes).await?,
+            (None, None) => self.price(home, copy.priced_bytes()).await?,
         };
 
         copy.whole_rent = Some(whole.clone());

@@ -99,7 +99,7 @@ impl Datasets {
                 version.stored_in.retain(|stored| *stored != member);
                 version.lost_in.push(member);
                 // So that a deletion reaches what is left of it.
-                if !version.readers.contains(&member) {
+                if !version.readers.contains(&member) && version.encrypted_in(member).is_none() {
                     version.readers.push(member);
                 }
             }
@@ -134,7 +134,8 @@ impl DatasetRepair {
         let version = &entry.1;
         let wanted = version.wanted_copies(datasets.me);
         let mut missing = usize::from(wanted).saturating_sub(self.present_copies(version));
-        if damaged.is_none() && wanted < 2 {
+        let exposed = version.exposed_in(datasets.me);
+        if damaged.is_none() && exposed.is_empty() && wanted < 2 {
             return Ok(());
         }
 
@@ -165,6 +166,15 @@ impl DatasetRepair {
             }
         }
 
+        for member in exposed.into_iter().filter(|member| datasets.is_reachable(*member) && !asked.contains(member)) {
+            if let Err(error) = datasets.place_order(entry, member, Some(Automatic::default()), None).await {
+                tracing::warn!(%member, error = error.detail, "failed to order the encryption of a dataset's copy");
+            }
+        }
+
+        if wanted < 2 && damaged.is_none() {
+            return Ok(());
+        }
         let mut members = if missing > 0 { datasets.destinations(&entry.0, version) } else { Vec::new() };
         members.retain(|member| datasets.is_reachable(*member) && !asked.contains(member));
         datasets.order_in_best(entry, members, missing).await;

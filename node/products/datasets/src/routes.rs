@@ -650,7 +650,7 @@ async fn delete_copy(
 ) -> Result<Response, ApiError> {
     let (project, datasets) = (creator.owner(&state, Permission::Cancel)?.project, datasets?.0);
     let (entry, member) = (datasets.entry(project, &dataset).await?, datasets.member(&region)?);
-    if !entry.1.stored_in.contains(&member) && !entry.1.readers.contains(&member) {
+    if !entry.1.regions().contains(&member) && !entry.1.readers.contains(&member) {
         return Err(ApiError::not_found(format!("copy of {} in {region}", reference(&entry.0))));
     }
     datasets.remove_copy_with(&entry, member, query.purge).await?;

@@ -6,6 +6,7 @@ use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::task::job::FolderInput;
 use node_api::datasets::DatasetCacheSettings;
 use node_api::spending::CostEstimate;
+use node_artifacts::SealKey;
 use node_storage::{Table, tables};
 use node_tasks::service::datasets::ResultFolder;
 use serde::{Deserialize, Serialize};
@@ -69,6 +70,9 @@ pub(crate) struct Version {
     pub classifications: Vec<String>,
     /// The regions with a complete copy.
     pub stored_in: Vec<MemberId>,
+    /// The regions that are to have only ciphertext of it, whether or not their copy is complete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keepers: Vec<Keeper>,
     /// The regions whose copy was found damaged or gone.
     #[serde(default)]
     pub lost_in: Vec<MemberId>,
@@ -94,6 +98,30 @@ pub(crate) struct Version {
     pub created_by: String,
 }
 
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Keeper {
+    pub member: MemberId,
+    /// `None` until it has completed one. If it stores the version all the same, its copy is readable and is replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<EncryptedCopy>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EncryptedCopy {
+    /// The folder of its parts.
+    pub content: Content,
+    pub key: SealKey,
+}
+
+/// What a keeper knows about the origin of its ciphertext.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Encryption {
+    /// Only the home can read it.
+    pub note: String,
+    /// The size of the version.
+    pub plain_bytes: u64,
+}
+
 impl Version {
     /// Outputs that a task has returned, with its restrictions.
     pub fn of_result(folder: ResultFolder) -> Self {
@@ -110,7 +138,8 @@ impl Version {
     /// The regions that store it, or may have cached it.
     pub fn regions(&self) -> BTreeSet<MemberId> {
         let caching = self.readers.iter().filter(|member| !self.purged_in.contains(member));
-        self.stored_in.iter().chain(caching).copied().collect()
+        let keepers = self.keepers.iter().map(|keeper| &keeper.member);
+        self.stored_in.iter().chain(caching).chain(keepers).copied().collect()
     }
 
     /// The number of regions that are to store it. `home` has its catalogue.
@@ -171,6 +200,7 @@ impl Version {
             residency: Vec::new(),
             classifications: Vec::new(),
             stored_in: Vec::new(),
+            keepers: Vec::new(),
             lost_in: Vec::new(),
             copies: 0,
             next_copies: None,
@@ -190,6 +220,9 @@ impl Version {
 pub(crate) struct StoredCopy {
     pub content: Content,
     pub label: String,
+    /// Set if `content` is ciphertext.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Encryption>,
     /// Its lasting pin. No other member learns this id.
     pub pin: TaskId,
     /// The project whose quota it counts towards, if this region is its home.
@@ -236,6 +269,7 @@ impl StoredCopy {
         Self {
             content,
             label,
+            encryption: None,
             pin,
             project,
             is_complete: false,
@@ -249,6 +283,13 @@ impl StoredCopy {
             added_bytes: None,
             has_other_copy: false,
         }
+    }
+
+    /// The size that its price follows. The owner was quoted the version's, so the few bytes that encryption adds are free.
+    pub fn priced_bytes(&self) -> u64 {
+        let size_bytes = self.content.size_bytes;
+        let free_bytes = size_bytes / 512 + 4096;
+        self.encryption.as_ref().map_or(size_bytes, |it| it.plain_bytes.max(size_bytes.saturating_sub(free_bytes)))
     }
 }
 

@@ -99,6 +99,9 @@ impl Datasets {
         let lost = |why: String| Reason::new(ReasonCode::InputLost, format!("{}: {why}", input.from));
         match self.parts.mesh.call(OPEN, home, &open).await {
             Ok(Opened::Refused(why)) => Err(lost(why)),
+            Ok(Opened::Restoring(why)) => {
+                Err(Reason::new(ReasonCode::WaitingForInputs, format!("{}: {why}", input.from)))
+            }
             Ok(opened) => Ok(opened),
             Err(error) => Err(Reason::new(ReasonCode::PeerUnreachable, format!("{}: {error}", input.from))),
         }
@@ -130,7 +133,7 @@ impl Datasets {
             _ => match self.ask_until_answered(run, home, input).await? {
                 Opened::Granted(access) => access.content,
                 Opened::Site(folder, pools) if home == self.me => return site_mount(run, input, folder, &pools),
-                Opened::Site(..) | Opened::Refused(_) => return Err(invalid("it never leaves its region")),
+                _ => return Err(invalid("it never leaves its region")),
             },
         };
         let label = format!("{} of {}", input.from, self.region(home));

@@ -1,7 +1,7 @@
 //! Fetches the parts of a dataset into the artifact store, and unpacks them into a folder.
 
 use crate::protocol::Access;
-use crate::rows::Content;
+use crate::rows::{Content, EncryptedCopy};
 use crate::{Datasets, failed};
 use adapter_files::archive::{self, ArchiveError, Limits, UnpackOptions};
 use adapter_files::cache::FileDigests;
@@ -10,14 +10,18 @@ use adapter_files::store::ReadError;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use futures::{StreamExt as _, TryStreamExt as _};
-use node_artifacts::{ArtifactStore, FetchError, Progress, Wanted, reads};
+use node_artifacts::{ArtifactStore, FetchError, Progress, SealedPart, UnsealError, Wanted, reads};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const PARTS_AT_ONCE: usize = 4;
+/// How often, and at which interval, the opening of an encrypted copy looks for a lost keeper.
+const KEEPER_POLLS: u32 = 1200;
+const KEEPER_POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Reads a stored manifest. Blocking.
 pub(crate) fn manifest_of(store: &ArtifactStore, content: Content, label: &str) -> Result<Manifest, Reason> {
@@ -57,6 +61,10 @@ impl Datasets {
         pin: TaskId,
         progress: &Progress,
     ) -> Result<(), Reason> {
+        if let Some(copy) = access.encrypted.as_ref().filter(|_| home == self.me) {
+            return self.fetch_encrypted(access, copy, pin, progress).await;
+        }
+
         let content = access.content;
         self.with_store(move |store| store.pin_lasting(pin, [content.digest]).map_err(failed)).await?;
         self.fetch_part(home, access, content.digest, content.size_bytes, progress).await?;
@@ -76,6 +84,52 @@ impl Datasets {
 
         self.report_fetched(access).await;
         Ok(())
+    }
+
+    /// At the home: restores what it lacks of a dataset from a keeper's copy.
+    async fn fetch_encrypted(
+        &self,
+        access: &Access,
+        copy: &EncryptedCopy,
+        pin: TaskId,
+        progress: &Progress,
+    ) -> Result<(), Reason> {
+        let folder = copy.content;
+        self.fetch_part(self.me, access, folder.digest, folder.size_bytes, progress).await?;
+        let manifest = self.with_store(move |store| manifest_of(store, folder, "dataset")).await?;
+        let parts: Vec<_> = manifest.parts().map(|(digest, size_bytes)| SealedPart { digest, size_bytes }).collect();
+
+        let cache = self.parts.cache.own().clone();
+        let pin_all = move |store: &ArtifactStore, digests: Vec<ContentDigest>| {
+            let stored = digests.iter().filter_map(|digest| store.size(digest)).fold(0, u64::saturating_add);
+            store.pin_lasting(pin, digests)?;
+
+            // The store shares its disk with the cache, which this evicts from if necessary.
+            let reserved = cache.reserve(folder.size_bytes.saturating_sub(stored));
+            reserved.map(drop).map_err(|error| io::Error::other(error.reason("the dataset").detail))
+        };
+
+        // A failure would lose the earlier parts of a file that has several, so a lost link is waited for here.
+        let fetch = |part: SealedPart| async move {
+            let is_cut_off = || !access.sources.iter().any(|source| self.is_reachable(*source));
+            for _ in 0..KEEPER_POLLS {
+                match self.fetch_part(self.me, access, part.digest, part.size_bytes, progress).await {
+                    Err(_) if is_cut_off() => tokio::time::sleep(KEEPER_POLL_INTERVAL).await,
+                    fetched => return fetched,
+                }
+            }
+            Err(Reason::new(ReasonCode::PeerUnreachable, "the region with its encrypted copy cannot be reached"))
+        };
+
+        self.store().unseal(copy.key.clone(), &parts, pin_all, fetch).await.map_err(|error| match error {
+            UnsealError::Fetch(reason) => reason,
+            UnsealError::Open(cause) if cause.kind() == io::ErrorKind::InvalidData => {
+                Reason::new(ReasonCode::InputCorrupt, format!("failed to open its encrypted copy: {cause}"))
+            }
+            UnsealError::Open(cause) => {
+                reads::outage(&cause).unwrap_or_else(|| Reason::new(ReasonCode::StagingFull, cause.to_string()))
+            }
+        })
     }
 
     async fn fetch_part(

@@ -1,13 +1,9 @@
 //! Background work: repeats a home's calls until they succeed, and evicts from the cache.
 
-use crate::egress::Cover;
-use crate::protocol::{CopyStatus, KEEP, Keep};
-use crate::rows::{DROPS, ORDERS, Order, REMOVALS, RemovalState, VERSIONS, version_key};
+use crate::rows::{DROPS, REMOVALS, RemovalState, VERSIONS};
 use crate::{Datasets, failed};
-use adapter_contract::sync::lock;
-use cpi::ids::{MemberId, TaskId};
+use cpi::ids::MemberId;
 use cpi::reason::Reason;
-use futures::future::join_all;
 use node_telemetry::background;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,8 +16,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 const REATTACHED_AFTER: Duration = Duration::from_secs(900);
 /// A hold without a run ends after this time, which lets a cancelled run finish.
 const ORPHANED_AFTER: Duration = Duration::from_secs(3 * 3600);
-/// Maximum number of copies that a home drives at once.
-pub(crate) const ORDERS_AT_ONCE: usize = 16;
 
 impl Datasets {
     pub(crate) fn start_upkeep(self: &Arc<Self>) {
@@ -56,6 +50,7 @@ impl Datasets {
             if let Err(reason) = swept.await {
                 tracing::warn!(%reason, "failed to evict from the cache of datasets");
             }
+            this.end_idle_sealings();
             this.drop_unclaimed().await
         });
     }
@@ -97,112 +92,6 @@ impl Datasets {
             }
             DROPS.remove(self.records(), &(member, id)).await.map_err(failed)?;
         }
-        Ok(())
-    }
-
-    async fn send_orders(&self) -> Result<(), Reason> {
-        let mut orders: Vec<_> = ORDERS.rows(self.records()).collect::<Result<_, _>>().map_err(failed)?;
-        orders.retain(|(_, order)| order.failure.is_none());
-        lock(&self.ordered).retain(|key, _| orders.iter().any(|(ordered, _)| ordered == key));
-        lock(&self.reserved).retain(|key, _| orders.iter().any(|(ordered, _)| ordered == key));
-
-        // Transfers keep their places. The other orders take turns, since some may wait for an absent source for weeks.
-        orders.sort_by_cached_key(|(key, _)| {
-            let is_fetching = matches!(lock(&self.ordered).get(key), Some(CopyStatus::Fetching(_)));
-            (!self.is_reachable(key.1), !is_fetching, rand::random::<u32>())
-        });
-
-        let first = orders.into_iter().take(ORDERS_AT_ONCE);
-        let sent: Vec<_> = first.map(|((id, member), order)| self.send_order(id, member, order)).collect();
-        join_all(sent).await.into_iter().collect()
-    }
-
-    async fn send_order(&self, id: TaskId, member: MemberId, order: Order) -> Result<(), Reason> {
-        let key = version_key(&order.project, &order.name, order.version);
-        let version = VERSIONS.get(self.records(), &key).map_err(failed)?;
-        let Some((content, version)) = version.and_then(|version| Some((version.content?, version))) else {
-            return ORDERS.remove(self.records(), &(id, member)).await.map_err(failed);
-        };
-        let was_stored = version.stored_in.contains(&member) || version.lost_in.contains(&member);
-        let region = self.region(member);
-        let last = lock(&self.ordered).get(&(id, member)).cloned();
-
-        // The rules may have changed since the repair loop ordered the copy. A repair sends nothing to a new region.
-        let is_excluded = order.automatic_ms.is_some() && member != self.me && {
-            let policy = self.policy(&order.project)?;
-            let can_tell = !was_stored && self.is_reachable(member) && self.tasks().is_ok();
-            !policy.allows_storage(member) || (can_tell && !self.is_destination(&policy, &version, member))
-        };
-        if is_excluded {
-            let withdrawn = self.update(&key, |_, batch| {
-                ORDERS.delete(batch, &(id, member));
-                if !was_stored {
-                    DROPS.put(batch, &(member, id), &content);
-                }
-            });
-            return withdrawn.await.map(drop);
-        }
-
-        let access = match last {
-            _ if !was_stored && self.policy(&order.project)?.is_on_hold(member) => {
-                Err(node_tasks::holds::explanation(&order.project))
-            }
-            _ if !self.is_reachable(member) => Err(format!("{region} cannot be reached")),
-            // Only a new attempt needs a ticket. One that starts without fails at once, and is repeated.
-            Some(CopyStatus::Fetching(_)) => {
-                let project = self.project_for(member, &order.project)?;
-                Ok(crate::protocol::Access { content, ticket: id, sources: Vec::new(), project })
-            }
-            _ => {
-                // A restart has lost the order's reservation.
-                let is_held = lock(&self.reserved).contains_key(&(id, member)) || !self.is_limited(&order.project);
-                let cover = if is_held { Cover::Reservation } else { Cover::Estimate };
-                self.access(&key, &version, content, member, cover).await.map_err(|reason| reason.detail)
-            }
-        };
-        let status = match access {
-            Err(why) => CopyStatus::Waiting(why),
-            Ok(access) => {
-                let is_lost = access.sources.is_empty() && access.ticket != id;
-                let project = (member == self.me).then(|| order.project.clone());
-                let label = format!("data:{}@{}", order.name, order.version);
-                let keep = Keep { id, label, project, access, hour_micro_max: order.hour_micro_max };
-                match self.parts.mesh.call(KEEP, member, &keep).await {
-                    Ok(CopyStatus::Fetching(_) | CopyStatus::Waiting(_)) if is_lost => {
-                        CopyStatus::Failed("no region has a whole copy any more".to_owned())
-                    }
-                    Ok(status) => status,
-                    Err(error) => CopyStatus::Waiting(error.to_string()),
-                }
-            }
-        };
-        let failure = match status {
-            CopyStatus::Complete => None,
-            CopyStatus::Failed(why) => Some(why.chars().take(Reason::DETAIL_CHARS_MAX).collect()),
-            status => {
-                lock(&self.ordered).insert((id, member), status);
-                return Ok(());
-            }
-        };
-        lock(&self.ordered).remove(&(id, member));
-        self.update(&key, |version, batch| match failure {
-            // The order may have been withdrawn meanwhile.
-            _ if !ORDERS.contains(self.records(), &(id, member)).unwrap_or(false) => {}
-            None => {
-                version.note_stored(member);
-                version.copied_bytes += order.automatic_ms.map_or(0, |_| content.size_bytes);
-                ORDERS.delete(batch, &(id, member));
-                self.buy(batch, &key, id, member);
-            }
-            failure => {
-                ORDERS.put(batch, &(id, member), &Order { failure, ..order });
-                DROPS.set(batch, &(member, id), (!was_stored).then_some(&content));
-            }
-        })
-        .await?;
-
-        // After a failure, another region may take the copy.
-        version.stored_in.iter().for_each(|stored| self.check_copies_in(*stored));
         Ok(())
     }
 }

@@ -40,6 +40,7 @@ const DETAILS: &[Column] = &[
     column("SIZE", "size_bytes", Kind::Bytes),
     column("FILES", "files", Kind::Text),
     column("STORED IN", "stored_in", Kind::Text),
+    column("ENCRYPTED IN", "encrypted_in", Kind::Text),
     column("STATE", "state", Kind::Text),
     column("LOST IN", "lost_in", Kind::Text),
     column("COPIES WANTED", "copies", Kind::Text),

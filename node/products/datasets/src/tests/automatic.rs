@@ -27,13 +27,13 @@ fn rents(home: &Region) -> Vec<u64> {
 #[tokio::test(start_paused = true)]
 async fn a_version_that_was_never_quoted_is_charged_nothing_until_its_owner_confirms() {
     let (_network, home, host) = regions().await;
-    let content = home.put_with(NAME, b"old", 0).await;
+    home.put_with(NAME, b"old", 0).await;
     skip(DAY).await;
     next_check().await;
 
     assert_eq!((home.view().state.as_str(), cause(&home)), ("one_copy", Some(OneCopyCause::Unconfirmed)));
     assert_eq!(home.node.negotiation.read_model().repairs().faults(ONE_COPY).len(), 1);
-    assert!(!host.has(content));
+    assert_eq!(host.datasets.store().stats().count, 0);
 
     let quote = home.datasets.quote_stored(&home.entry(), "ada").await;
     assert_eq!(quote.costs, [CostEstimate::hourly("CNY", PRICE_HOUR_MICRO)]);
@@ -65,14 +65,14 @@ async fn a_full_region_is_passed_over_and_one_outside_the_residency_is_never_ask
     let full = DatasetCacheSettings { guest_bytes_max: Some(1), ..Default::default() };
     host.datasets.clone().set_settings(full).await.unwrap();
 
-    let content = home.put(NAME).await;
+    home.put(NAME).await;
     let restrict = |members: &[_]| members.iter().map(|member| format!("@{member}")).collect::<Vec<_>>();
     let (key, _) = home.entry();
     home.datasets.update(&key, |version, _| version.residency = restrict(&[HOME, HOST])).await.unwrap();
     home.datasets.set_copies(&home.entry(), 2, None).await.unwrap();
     next_check().await;
     assert_eq!(cause(&home), Some(OneCopyCause::Refused));
-    assert!(!third.has(content));
+    assert_eq!(third.datasets.store().stats().count, 0);
 
     home.datasets.update(&key, |version, _| version.residency = restrict(&[HOME, HOST, THIRD])).await.unwrap();
     next_check().await;
@@ -82,7 +82,7 @@ async fn a_full_region_is_passed_over_and_one_outside_the_residency_is_never_ask
 #[tokio::test(start_paused = true)]
 async fn a_region_that_has_lost_its_disk_gets_the_copy_again() {
     let (_network, home, host) = regions().await;
-    let content = home.put_with(NAME, b"kept", 2).await;
+    home.put_with(NAME, b"kept", 2).await;
     next_check().await;
 
     host.datasets.drop_guest(HOME).await.unwrap();
@@ -93,7 +93,7 @@ async fn a_region_that_has_lost_its_disk_gets_the_copy_again() {
 
     next_check().await;
     assert_eq!(home.view().state, "stored");
-    assert!(host.has(content));
+    assert!(host.keeps(&home));
 }
 
 #[tokio::test(start_paused = true)]

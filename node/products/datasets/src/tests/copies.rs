@@ -1,8 +1,8 @@
 //! Ordering, repairing and deleting copies.
 
 use super::{NAME, Region, regions};
+use crate::orders::ORDERS_AT_ONCE;
 use crate::rows::{DROPS, Version};
-use crate::upkeep::ORDERS_AT_ONCE;
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, TaskId};
 use node_api::datasets::DatasetCacheSettings;

@@ -3,6 +3,7 @@
 mod automatic;
 mod copies;
 mod egress;
+mod keepers;
 mod rent;
 mod repair;
 mod runs;
@@ -152,6 +153,21 @@ impl Region {
     /// Whether the manifest and all parts are in its store.
     fn has(&self, content: Content) -> bool {
         stored_artifacts(self.datasets.store(), content).unwrap().is_some()
+    }
+
+    /// The ciphertext that `home` has recorded for this region.
+    fn ciphertext(&self, home: &Self) -> Content {
+        home.entry().1.encrypted_in(self.node.mesh.me()).expect("it is a keeper").content
+    }
+
+    /// Whether it has the whole ciphertext of the dataset of `home`, and not its manifest.
+    fn keeps(&self, home: &Self) -> bool {
+        self.has(self.ciphertext(home)) && !self.datasets.store().has(&home.entry().1.content.unwrap().digest)
+    }
+
+    fn lose_part(&self, home: &Self) {
+        let hex = stored_artifacts(self.datasets.store(), self.ciphertext(home)).unwrap().unwrap()[1].hex();
+        std::fs::remove_file(self.node.dir().join(format!("artifacts/sha256/{}/{hex}.sealed", &hex[..2]))).unwrap();
     }
 }
 

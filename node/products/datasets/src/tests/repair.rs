@@ -48,12 +48,15 @@ async fn either_copy_is_repaired_from_the_other_until_its_owner_deletes_it() {
     put_twice(&home).await;
     let content = home.entry().1.content.unwrap();
 
-    for region in [&home, &host] {
-        lose_file(region);
-        next_check().await;
-        assert!(region.has(content));
-        assert_eq!(home.view().state, "stored");
-    }
+    lose_file(&home);
+    next_check().await;
+    assert!(home.has(content));
+    assert_eq!(home.view().state, "stored");
+
+    host.lose_part(&home);
+    next_check().await;
+    assert!(host.keeps(&home));
+    assert_eq!(home.view().state, "stored");
     assert_eq!(home.view().copied_bytes, 3 * content.size_bytes);
 
     home.datasets.remove_copy(&home.entry(), HOST).await.unwrap();

@@ -40,7 +40,7 @@ fn lease() -> RunLease {
 }
 
 /// Submits a task that reads the dataset, and begins to stage it. The result is the file that the run sees.
-async fn stage_reader(home: &Region, host: &Region) -> JoinHandle<Result<String, Reason>> {
+pub(super) async fn stage_reader(home: &Region, host: &Region) -> JoinHandle<Result<String, Reason>> {
     let mut task = document(&format!("inputs: [{{ path: in, from: \"data:{NAME}@1\" }}]"));
     let (_, pinned) = home.datasets.resolve(PROJECT, &NAME.parse().unwrap()).await.unwrap().unwrap();
     task.job.datasets[0].pinned = Some(pinned);
@@ -58,7 +58,7 @@ async fn submit_writer(home: &Region) -> TaskDocument {
     submit_writer_with(home, None).await
 }
 
-async fn submit_writer_with(home: &Region, copies: Option<u8>) -> TaskDocument {
+pub(super) async fn submit_writer_with(home: &Region, copies: Option<u8>) -> TaskDocument {
     let mut task = document(&format!("outputs: [{{ path: {FILE}, to: \"data:{NAME}\" }}]"));
     task.job.copies = copies;
     home.datasets.expect_outputs(RUN.task).await.unwrap();
@@ -66,7 +66,7 @@ async fn submit_writer_with(home: &Region, copies: Option<u8>) -> TaskDocument {
     task
 }
 
-async fn write_output(host: &Region, task: &TaskDocument) {
+pub(super) async fn write_output(host: &Region, task: &TaskDocument) {
     let stored = host.datasets.store().put_bytes(NAME.into()).await.unwrap();
     let output = FileRef { path: FILE.into(), digest: stored.digest, size_bytes: stored.size_bytes };
     let mut outcome = RunOutcome { outputs: vec![output], ..RunOutcome::default() };

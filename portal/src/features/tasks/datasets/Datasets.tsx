@@ -63,16 +63,21 @@ const t = texts({
   removeEffect: ['This cannot be undone. Other versions stay.', '此操作无法撤销。其他版本不受影响。'],
   what: ['What to delete', '删除范围'],
   lost: [(regions: string) => `Lost in ${regions}`, (regions: string) => `${regions} 中的副本已丢失`],
+  encrypted: [(region: string) => `${region} (encrypted)`, (region: string) => `${region}（已加密）`],
   everywhere: ['The version, in all regions', '所有区域中的该版本'],
   only: [(region: string) => `Only the copy in ${region}`, (region: string) => `仅 ${region} 中的副本`],
   requested: ['The copy is requested', '已申请副本'],
   removed: ['The removal was accepted', '已受理删除'],
 });
 
+function isEncryptedIn(dataset: Dataset, region: string): boolean {
+  return dataset.encrypted_in?.includes(region) ?? false;
+}
+
 function Places({ dataset }: { dataset: Dataset }): ReactNode {
   return (
     <>
-      {dataset.stored_in.join(', ')}
+      {dataset.stored_in.map((region) => (isEncryptedIn(dataset, region) ? t.encrypted(region) : region)).join(', ')}
       {dataset.lost_in?.length ? <div className="muted">{t.lost(dataset.lost_in.join(', '))}</div> : null}
       <OneCopy why={dataset.one_copy} />
       {dataset.copying.map(({ region, failed, done_bytes, detail }) => (
@@ -127,7 +132,8 @@ async function quoteCopy({ project, reference: dataset }: Dataset, region: strin
 function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
   const { can } = useAccess();
   const { project, reference: dataset, stored_in } = found;
-  const targets = useRegions().filter((region) => !found.site_folder && !stored_in.includes(region));
+  const lacksReadable = (region: string): boolean => !stored_in.includes(region) || isEncryptedIn(found, region);
+  const targets = useRegions().filter((region) => !found.site_folder && lacksReadable(region));
   const places = [...new Set([...stored_in, ...found.copying.map(({ region }) => region)])];
   const headers = { 'X-Project': project };
   const copy = (region: string) => ({ headers, params: { path: { dataset, region } } });
