@@ -8,7 +8,7 @@ use crate::negotiation::document::{edit_document, read_document};
 use crate::negotiation::start_failure::over_limit;
 use crate::negotiation::target::Target;
 use bytes::Bytes;
-use consensus_base::time::Now;
+use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
@@ -19,8 +19,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long a pool declines a task after a transient start failure, in ms. It doubles with each failure. The minimum
 /// exceeds the origin's default backoff, so that the next round goes to another pool.
 const BACKOFF_MS: (u64, u64) = (20_000, 900_000);
-/// How long a task's failures are remembered after its backoff, in ms. A lasting refusal applies until then.
+/// How much longer than the backoff a lasting refusal applies, in ms. The site may have changed its rule by then.
+const LASTING_MS: u64 = 300_000;
+/// How long a task's failures are remembered after that, in ms.
 const REMEMBERED_MS: u64 = 3_600_000;
+/// An origin that does not name a pool with room for this long has excluded it, in ms. Its catalogue is far fresher.
+const UNNAMED_MS_MAX: u64 = 30_000;
 /// Suggested retry delay for a task that waits for another pool, or for its backoff, in ms.
 const RETRY_MS: u64 = 1_000;
 
@@ -57,7 +61,19 @@ pub(super) struct FailedStarts {
     /// The pools that decline the task, each with its failure and the size of that run.
     pools: BTreeMap<String, (Reason, Quantity)>,
     count: u32,
-    is_backing_off: bool,
+    stage: Stage,
+    /// Since when another pool has had room for the task without its origin naming that pool.
+    unnamed_since: Option<Monotonic>,
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    /// All of the pools decline the task.
+    BackingOff,
+    /// Those with a lasting refusal do.
+    Refusing,
+    #[default]
+    Remembering,
 }
 
 impl Provider {
@@ -133,11 +149,16 @@ impl Provider {
 
     /// Makes a lasting refusal transient if another pool could take the task later. The origin names only pools with
     /// free capacity, and fails a task that all its candidates refuse permanently.
-    pub(super) fn unless_elsewhere(&self, wanted: FitRequest<'_>, refusal: Refusal, rng: &mut ChaCha8Rng) -> Refusal {
+    pub(super) fn unless_elsewhere(
+        &mut self,
+        wanted: FitRequest<'_>,
+        refusal: Refusal,
+        rng: &mut ChaCha8Rng,
+    ) -> Refusal {
         if !refusal.cause.is_lasting(&refusal.reason) {
             return refusal;
         }
-        let mut targets = self.capacity.specs().flat_map(|spec| {
+        let targets = self.capacity.specs().flat_map(|spec| {
             spec.classes.iter().flat_map(move |class| {
                 (0..wanted.need.variants.len() as u16).map(move |variant| Target {
                     variant,
@@ -146,32 +167,67 @@ impl Provider {
                 })
             })
         });
-        let may_fit =
-            |target: Target| self.fit(wanted, &target, rng).err().is_none_or(|why| why.reason.code.is_retryable());
-        if self.restrictions.awaited_pools.is_empty() && !targets.any(may_fit) {
+
+        let mut has_room = false;
+        let mut may_get_room = !self.restrictions.awaited_pools.is_empty();
+        for target in targets {
+            match self.fit(wanted, &target, rng) {
+                Ok(_) => has_room = true,
+                Err(why) => may_get_room |= why.reason.code.is_retryable(),
+            }
+        }
+
+        let may_be_named = self.may_be_named(wanted.claim.now, wanted.task, has_room);
+        if !may_get_room && !may_be_named {
             return refusal;
         }
         let detail = format!("{}; the region's other pools cannot take the task now", refusal.reason.detail);
         Refusal::new(Reason::new(ReasonCode::Busy, detail), RETRY_MS)
     }
 
+    /// Whether a pool that `has_room` may yet be named. The task's filter, which only its origin applies, may exclude it.
+    fn may_be_named(&mut self, now: Now, task: TaskId, has_room: bool) -> bool {
+        if has_room && !self.failed_starts.contains_key(&task) {
+            self.failed_starts.insert(task, FailedStarts::default());
+            self.timers.arm(Due::FailedStarts(task), now.mono.plus_ms(REMEMBERED_MS));
+        }
+
+        let Some(failed) = self.failed_starts.get_mut(&task) else { return false };
+        failed.unnamed_since = has_room.then(|| failed.unnamed_since.unwrap_or(now.mono));
+        failed.unnamed_since.is_some_and(|since| now.mono.since_ms(since) < UNNAMED_MS_MAX)
+    }
+
     /// Makes `pool` decline a task that it did not start.
     pub(super) fn record_start_failure(&mut self, now: Now, task: TaskId, pool: String, failure: (Reason, Quantity)) {
         let failed = self.failed_starts.entry(task).or_default();
-        let backoff_ms = (BACKOFF_MS.0 << failed.count.min(16)).min(BACKOFF_MS.1);
-        failed.pools.insert(pool, failure);
-        (failed.count, failed.is_backing_off) = (failed.count.saturating_add(1), true);
+
+        // An attempt with smaller amounts follows at once, and belongs to the same failure.
+        if failed.pools.insert(pool, failure).is_none() {
+            failed.count = failed.count.saturating_add(1);
+        }
+        failed.stage = Stage::BackingOff;
+        failed.unnamed_since = None;
+
+        let backoff_ms = (BACKOFF_MS.0 << (failed.count - 1).min(16)).min(BACKOFF_MS.1);
         self.timers.arm(Due::FailedStarts(task), now.mono.plus_ms(backoff_ms));
     }
 
-    /// Ends a task's backoff or, the second time, forgets its failures.
+    /// Ends a task's backoff, then its lasting refusals, and then forgets its failures.
     pub(super) fn expire_start_failures(&mut self, now: Now, task: TaskId) {
         let Some(failed) = self.failed_starts.get_mut(&task) else { return };
-        if std::mem::take(&mut failed.is_backing_off) {
-            failed.pools.retain(|_, (reason, _)| !reason.code.is_retryable());
-            self.timers.arm(Due::FailedStarts(task), now.mono.plus_ms(REMEMBERED_MS));
-        } else {
-            self.failed_starts.remove(&task);
-        }
+        let next_ms = match failed.stage {
+            Stage::BackingOff => {
+                failed.pools.retain(|_, (reason, _)| !reason.code.is_retryable());
+                failed.stage = Stage::Refusing;
+                LASTING_MS
+            }
+            Stage::Refusing => {
+                failed.pools.clear();
+                failed.stage = Stage::Remembering;
+                REMEMBERED_MS
+            }
+            Stage::Remembering => return drop(self.failed_starts.remove(&task)),
+        };
+        self.timers.arm(Due::FailedStarts(task), now.mono.plus_ms(next_ms));
     }
 }

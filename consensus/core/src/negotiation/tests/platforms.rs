@@ -2,7 +2,9 @@
 
 use super::net::Net;
 use super::{submission, task, task_id};
-use crate::negotiation::{Cause, Input, NegotiationConfig, PlatformLimits, Restrictions, RunNotice, start_failure};
+use crate::negotiation::{
+    Attempt, Cause, Input, NegotiationConfig, PlatformLimits, Restrictions, RunNotice, start_failure,
+};
 use cpi::reason::ReasonCode;
 use cpi::task::TaskSpec;
 
@@ -106,6 +108,36 @@ fn a_task_that_the_cheapest_pool_refuses_runs_in_a_more_expensive_one() {
     net.gossip();
 
     assert_eq!(submit(&mut net, &task()), Some((1, "q".to_owned())));
+}
+
+#[test]
+fn a_refused_task_does_not_wait_for_a_pool_that_its_filter_excludes() {
+    let mut net = net(1, &["p", "q"], true);
+    limit(&mut net, 1, unisolated());
+
+    let mut spec = task();
+    spec.placement.filter = Some("pool = p".to_owned());
+    assert_eq!((submit(&mut net, &spec), net.end(0, task_id(1))), (None, None));
+
+    assert_eq!(placed_after(&mut net, 70), None);
+    assert_eq!(net.end(0, task_id(1)), Some(Some(ReasonCode::BackendUnsupported)));
+}
+
+#[test]
+fn a_pool_is_asked_again_some_minutes_after_its_lasting_refusal() {
+    let mut net = net(1, &["p", "q"], true);
+    net.make_manual(1, 0);
+    net.feed(1, Input::Restrict(Restrictions::default()));
+    net.feed(1, Input::Cordon { pool: "q".to_owned(), cordoned: true });
+    net.gossip();
+    assert_eq!(submit(&mut net, &task()), Some((1, "p".to_owned())));
+
+    let fence = net.nodes[0].disk.custody[&task_id(1)].fence;
+    let refused = RunNotice::not_started(start_failure("p", ReasonCode::NotPermitted.into()), Cause::StartFailure);
+    net.feed(1, Input::Run(Attempt { task: task_id(1), fence }, refused));
+
+    assert_eq!(placed_after(&mut net, 300), None);
+    assert_eq!(placed_after(&mut net, 100), Some((1, "p".to_owned())));
 }
 
 #[test]
