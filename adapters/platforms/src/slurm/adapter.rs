@@ -247,8 +247,8 @@ impl SlurmAdapter {
         }
         let cluster = self.nodes.newest(self.poll() * 5).await?;
         let api = self.accounts.main.version().await?;
-        let need = profile.request_for(&request.need, &cluster, &request.pool, &request.class);
-        let request = &RunRequest { need, ..request.clone() };
+        let JobSize { class, need } = profile.size_of(request, &cluster);
+        let request = &RunRequest { class, need, ..request.clone() };
         let options = self.job_options(&cluster, request, profile);
 
         let age = if has_checkpoint(request) { Duration::ZERO } else { self.poll() * 2 };

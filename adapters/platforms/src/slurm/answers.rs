@@ -281,6 +281,9 @@ pub(super) struct Partition {
     minimums: Value,
     #[serde(default)]
     qos: Value,
+    /// `MaxMemPerCPU`, which only the commands report.
+    #[serde(skip)]
+    pub core_mib_max: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -301,6 +304,7 @@ impl Partition {
             minimum_nodes_per_job: Value::Null,
             minimums: Value::Null,
             qos: qos.into(),
+            core_mib_max: None,
         }
     }
 

@@ -171,6 +171,8 @@ impl Layout {
         nodes: impl Iterator<Item = &'a Node>,
     ) -> Result<(), AdapterError> {
         let fixed = !pool.classes.is_empty();
+        let partition = cluster.partitions.get(self.config.partition(&pool.name));
+        let core_mib_max = partition.and_then(|partition| partition.core_mib_max).filter(|mib| *mib > 0 && !fixed);
         let mut counts: BTreeMap<String, u32> = BTreeMap::new();
         let mut plain: BTreeSet<String> = BTreeSet::new();
         for node in nodes {
@@ -182,6 +184,12 @@ impl Layout {
                 server.free.storage_bytes = self.config.scratch_bytes;
                 if self.config.scratch_bytes == super::config::scratch_bytes() {
                     cluster.notes.push(NO_TMP_DISK.to_owned());
+                }
+            }
+            // No job can have the rest, and a chip's share of it would cost the site more cores than were quoted.
+            if let Some(mib) = core_mib_max {
+                for amount in [&mut server.total, &mut server.free] {
+                    amount.memory_bytes = amount.memory_bytes.min((amount.cpu_milli / 1000).saturating_mul(mib << 20));
                 }
             }
             let features = node.feature_list();

@@ -12,7 +12,8 @@ use super::nodes::Nodes;
 use super::site::JobOptions;
 use super::submission::JobSpec;
 use super::transport::{Reply, final_unless_transient};
-use adapter_contract::contract::AdapterError;
+use adapter_contract::contract::{AdapterError, RunRequest};
+use adapter_contract::role::RunRole;
 use adapter_contract::sync::lock;
 use cpi::reason::ReasonCode;
 use cpi::resource::Quantity;
@@ -25,6 +26,8 @@ const TRIAL_NAME: &str = "causeway-trial";
 const TRIAL_MS: u64 = 600_000;
 /// The least that a job asks for.
 const TINY: Quantity = Quantity { cpu_milli: 1000, memory_bytes: 256 << 20, storage_bytes: 0, chip_milli: 0 };
+/// The cores to try if the site refuses a job for having too few.
+const CORES_TRIED: [u64; 2] = [4, 16];
 /// Each trial is a request to Slurm's controller.
 const ACCOUNTS_TRIED_MAX: usize = 4;
 const QOS_TRIED_MAX: usize = 6;
@@ -69,27 +72,46 @@ pub(super) struct Profile {
     pub qos: Option<String>,
     /// If no QOS is configured: those for jobs that are too long for the usual one, the shortest first.
     pub longer_qos: Vec<String>,
-    /// The smallest job that Slurm accepts, if it refuses a smaller one.
+    /// The cores that every job asks for on each node, if Slurm refuses a job with one.
+    pub cores_min: Option<u64>,
+    /// The smallest job that Slurm accepts, if more cores alone do not suffice.
     pub smallest: Option<JobSize>,
 }
 
 impl Profile {
     /// The size of a job that only does some housekeeping.
     pub fn smallest(&self, cluster: &Cluster, pool: &str) -> JobSize {
-        self.smallest.clone().unwrap_or_else(|| sizes(cluster, pool).swap_remove(0))
+        let size = self.smallest.clone().unwrap_or_else(|| sizes(cluster, pool).swap_remove(0));
+        JobSize { need: self.request_for(&size.need, cluster, pool, &size.class), ..size }
+    }
+
+    /// The size of a run's job. A snapshot is housekeeping, which must not fail for being too small.
+    pub fn size_of(&self, run: &RunRequest, cluster: &Cluster) -> JobSize {
+        match &self.smallest {
+            Some(JobSize { class, need }) if matches!(run.role, RunRole::Snapshot { .. }) => {
+                let memory_bytes = need.memory_bytes.max(run.need.memory_bytes);
+                let need = Quantity { memory_bytes, storage_bytes: run.need.storage_bytes, ..*need };
+                JobSize { class: class.clone(), need }
+            }
+            _ => {
+                JobSize { class: run.class.clone(), need: self.request_for(&run.need, cluster, &run.pool, &run.class) }
+            }
+        }
     }
 
     /// What a job asks for in order to have `need`. If memory comes with cores, it takes as many as its memory needs.
     pub fn request_for(&self, need: &Quantity, cluster: &Cluster, pool: &str, class: &str) -> Quantity {
-        let (MemoryForm::Assigned { per_core_mib: Some(mib @ 1..) } | MemoryForm::PerCore { max_mib: Some(mib @ 1..) }) =
-            self.memory
-        else {
-            return *need;
+        let for_memory = match self.memory {
+            MemoryForm::Assigned { per_core_mib: Some(mib @ 1..) }
+            | MemoryForm::PerCore { max_mib: Some(mib @ 1..) } => {
+                need.memory_bytes.div_ceil(mib.saturating_mul(1 << 20))
+            }
+            _ => 0,
         };
 
         let servers = cluster.servers.values().filter(|server| server.pool == pool && server.class == class);
         let cpu_milli_max = servers.map(|server| server.total.cpu_milli).max().unwrap_or(0);
-        let cpu_milli = need.memory_bytes.div_ceil(mib.saturating_mul(1 << 20)).saturating_mul(1000);
+        let cpu_milli = for_memory.max(self.cores_min.unwrap_or(0)).saturating_mul(1000);
         Quantity { cpu_milli: need.cpu_milli.max(cpu_milli.min(cpu_milli_max)), ..*need }
     }
 }
@@ -322,6 +344,14 @@ impl Profiles {
                 break;
             }
             add_refusal(first, &refusal);
+
+            let may_need_cores = index == 0 && mentions(&refusal, &["cpu", "core"]) && !mentions(&refusal, &["mem"]);
+            for cores in CORES_TRIED.into_iter().filter(|_| may_need_cores) {
+                let profile = Profile { cores_min: Some(cores), ..base.clone() };
+                if self.try_job(target, &profile, TRIAL_MS).await?.is_ok() {
+                    return Ok(Ok(profile));
+                }
+            }
         }
         Ok(Err(first_refusal.unwrap_or_else(|| AdapterError::unsupported("try a job"))))
     }
@@ -380,7 +410,8 @@ impl Profiles {
 
             if let Some(refusal) = refusal {
                 notes.push(format!(
-                    "warning: even small {jobs} are refused: {refusal}; set account or qos, or leave out the pool"
+                    "warning: jobs: even small {jobs} are refused: {refusal}; to fix: ask the site, set account or qos, or \
+                     leave out the pool"
                 ));
             }
             if let Some(account) = &profile.account {
@@ -402,9 +433,12 @@ impl Profiles {
                     notes.push(format!("{jobs} get the memory that the site assigns, because Slurm refuses --mem"))
                 }
             }
+            if let Some(cores) = profile.cores_min {
+                notes.push(format!("{jobs} ask for at least {cores} cores, because Slurm refuses them with one"));
+            }
             if let Some(JobSize { need, .. }) = &profile.smallest {
-                let size = format!("{} CPU and {} GRES", need.cpu_milli / 1000, need.chip_milli / 1000);
-                notes.push(format!("Slurm refuses the smallest {jobs}, so a deletion asks for {size}"));
+                let size = format!("{} cores and {} chips", need.cpu_milli / 1000, need.chip_milli / 1000);
+                notes.push(format!("Slurm refuses small {jobs}, so those that copy or delete volumes ask for {size}"));
             }
         }
         notes.dedup();

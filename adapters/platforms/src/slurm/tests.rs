@@ -6,6 +6,7 @@ use super::site::Site;
 use super::stand_in::{MOCK_JOB_NAME, request};
 use adapter_contract::contract::{Adapter as _, AdapterError, RunKey, RunRequest, RunState};
 use adapter_contract::job::AVOID_HOSTS_VARIABLE;
+use adapter_contract::role::RunRole;
 use adapter_contract::ticket::RunnerTicket;
 use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
@@ -125,6 +126,32 @@ async fn a_job_takes_more_cores_if_each_may_have_only_some_memory() {
     let submitted = cluster.submit(cluster.run().await).await.unwrap();
 
     assert!(submitted.contains("--cpus-per-task=3") && submitted.contains("--mem-per-cpu=2667M"), "{submitted}");
+}
+
+#[tokio::test]
+async fn a_server_offers_only_the_memory_that_its_cores_may_have() {
+    let cluster = Cluster::with("", "MaxMemPerCPU=3000", "").await;
+    assert_eq!(cluster.adapter.inventory().await.unwrap()[0].classes[0].per_server.memory_bytes, 48_000 << 20);
+}
+
+#[tokio::test]
+async fn a_small_task_takes_the_cores_that_its_site_demands_and_no_chip() {
+    let cluster =
+        Cluster::open("case $* in *--cpus-per-task=[123]\\ *) refuse 'jobs need at least 4 CPUs' ;; esac").await;
+    let submitted = cluster.submit(cluster.run().await).await.unwrap();
+
+    assert!(submitted.contains("--cpus-per-task=4") && !submitted.contains("--gres"), "{submitted}");
+}
+
+#[tokio::test]
+async fn where_jobs_need_a_chip_a_snapshot_takes_one_and_a_task_without_is_refused() {
+    let cluster = Cluster::open("case $* in *--gres=*) ;; *) refuse 'ask for a GPU' ;; esac").await;
+    let run = cluster.run().await;
+    assert!(!cluster.submit(run.clone()).await.unwrap_err().retryable);
+
+    let key = RunKey { task: TaskId([2; 16]), ..run.key };
+    let snapshot = RunRequest { key, role: RunRole::Snapshot { streamed_output: None }, ..run };
+    assert!(cluster.submit(snapshot).await.unwrap().contains("--gres=gpu:h800:1 "));
 }
 
 #[tokio::test]

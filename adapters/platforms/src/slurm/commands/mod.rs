@@ -238,7 +238,13 @@ impl Transport for Commands {
 
     async fn partitions(&self) -> Reply<Vec<Partition>> {
         let shown = self.call("scontrol --all --oneliner show partitions").await?;
-        Ok(shown.map(|shown| output::partitions(&shown.stdout)))
+        let mut partitions = shown.map(|shown| output::partitions(&shown.stdout));
+
+        let of_cluster = self.facts().await?.core_memory.max_mib;
+        for partition in partitions.iter_mut().flatten() {
+            partition.core_mib_max = partition.core_mib_max.or(of_cluster);
+        }
+        Ok(partitions)
     }
 
     async fn reservations(&self) -> Result<Vec<Reservation>, AdapterError> {

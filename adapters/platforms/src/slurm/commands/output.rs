@@ -226,8 +226,10 @@ pub(super) fn partitions(text: &str) -> Vec<Partition> {
         let minutes_max = minutes(record.get("MaxTime"));
         let nodes_max = record.get("MaxNodes").parse().ok();
         let qos = Some(record.get("QoS")).filter(|qos| !qos.is_empty());
-        Partition::new(record.get("PartitionName"), record.get("State"), minutes_max, nodes_max, qos)
-            .with_nodes_min(record.get("MinNodes").parse().ok())
+        let mut partition =
+            Partition::new(record.get("PartitionName"), record.get("State"), minutes_max, nodes_max, qos);
+        partition.core_mib_max = record.get("MaxMemPerCPU").parse().ok();
+        partition.with_nodes_min(record.get("MinNodes").parse().ok())
     };
     records(text, "PartitionName").iter().map(partition).collect()
 }

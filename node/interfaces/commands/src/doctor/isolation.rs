@@ -1,7 +1,7 @@
 //! Warns of isolation, limits and networks that a machine cannot provide to runs.
 //!
 //! An adapter reports each as a note of the form `warning: PROBLEM; to fix: REMEDY`. A problem with accelerators begins
-//! with `chips: `.
+//! with `chips: `, and a platform's refusal of jobs with `jobs: `.
 
 use super::Findings;
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ pub(super) fn report_workers<'a>(findings: &mut Findings, workers: impl Iterator
 }
 
 fn topic_of(problem: &str) -> (&str, &str) {
-    problem.strip_prefix("chips: ").map_or(("isolation", problem), |rest| ("chips", rest))
+    problem.split_once(": ").filter(|(topic, _)| ["chips", "jobs"].contains(topic)).unwrap_or(("isolation", problem))
 }
 
 #[cfg(test)]

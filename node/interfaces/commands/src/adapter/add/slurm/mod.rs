@@ -122,7 +122,8 @@ impl Flags {
 
     fn check_root(&self, is_root: bool) -> Result<(), CliError> {
         if is_root && !self.allow_root {
-            let hint = "name an unprivileged Slurm user with --user NAME or --ssh USER@HOST, or add --allow-root";
+            let hint =
+                "use an unprivileged Slurm user (--ssh USER@HOST, or --user NAME with slurmrestd), or add --allow-root";
             return Err(usage("other regions' tasks would run as root on the cluster", hint));
         }
         Ok(())
