@@ -77,9 +77,13 @@ async fn a_workspace_with_chips_is_quoted_with_its_home_and_refused_at_a_higher_
     assert_eq!(quote["recurring"][0]["costs"][0]["day_micro"], quote["costs"][0]["day_micro"], "{quote}");
 
     raise_price(&ring, 0).await;
-    let refusal = client.post(&quoted("/v1/workspaces", &quote), new).await.unwrap_err();
+    let refusal = client.post(&quoted("/v1/workspaces", &quote), new.clone()).await.unwrap_err();
     assert!(refusal.to_string().contains("the price has changed"), "{refusal}");
     assert!(client.get("/v1/volumes/lab-home", Vec::new()).await.is_err());
+
+    client.post("/v1/workspaces", new.clone()).await.unwrap();
+    let refusal = client.post("/v1/workspaces:quote", new).await.unwrap_err();
+    assert!(refusal.to_string().contains("workspace lab already exists"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

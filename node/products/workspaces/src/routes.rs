@@ -87,19 +87,7 @@ async fn create(
     let definition = define(&state, &new.name, document_of(&new), new.spec.idle_after_s)?;
     let Service(workspaces) = workspaces?;
     let Service(snapshots) = snapshots?;
-    if workspaces.row(&key).is_ok() {
-        let error = ApiError::new(Code::Conflict, format!("workspace {} already exists", new.name));
-        return Err(error.hint(format!("Run `causeway workspace start {}`, or choose another name.", new.name)));
-    }
-    if let Ok(id) = workspaces.tasks.resolve_visible(&new.name, &creator.caller, Some(owner.project)).await
-        && let Ok(other) = workspaces.tasks.get(id)
-        && other.name == new.name
-        && state_of(Some(&other)) != WorkspaceState::Stopped
-    {
-        let detail = format!("task {} has the name {} and has not ended", other.short_id, new.name);
-        return Err(ApiError::new(Code::Conflict, detail).hint("Choose another name."));
-    }
-
+    check_name_is_free(&workspaces, &creator, &owner, &new.name).await?;
     workspaces.tasks.check_origin(owner.project, &definition.task).await?;
 
     let terms = query.terms(quotes::creation(&owner, &new))?;
@@ -120,6 +108,28 @@ async fn create(
         return Err(error);
     }
     Ok((StatusCode::CREATED, Json(workspaces.get(&key)?)))
+}
+
+async fn check_name_is_free(
+    workspaces: &Workspaces,
+    creator: &Creator,
+    owner: &Owner<'_>,
+    name: &str,
+) -> Result<(), ApiError> {
+    if workspaces.row(&key_of(owner, name.to_owned())).is_ok() {
+        let error = ApiError::new(Code::Conflict, format!("workspace {name} already exists"));
+        return Err(error.hint(format!("Run `causeway workspace start {name}`, or choose another name.")));
+    }
+
+    if let Ok(id) = workspaces.tasks.resolve_visible(name, &creator.caller, Some(owner.project)).await
+        && let Ok(other) = workspaces.tasks.get(id)
+        && other.name == name
+        && state_of(Some(&other)) != WorkspaceState::Stopped
+    {
+        let detail = format!("task {} has the name {name} and has not ended", other.short_id);
+        return Err(ApiError::new(Code::Conflict, detail).hint("Choose another name."));
+    }
+    Ok(())
 }
 
 fn define(state: &AppState, name: &str, document: Document, idle_after_s: Option<u64>) -> Result<Definition, ApiError> {

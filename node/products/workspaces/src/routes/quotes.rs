@@ -2,7 +2,7 @@
 //! again.
 
 use crate::Workspaces;
-use crate::routes::{check, home_of, key_of, place_volume, placing_fields};
+use crate::routes::{check, check_name_is_free, home_of, key_of, place_volume, placing_fields};
 use crate::service::Key;
 use crate::task::{document_of, validated};
 use axum::extract::State;
@@ -121,30 +121,44 @@ pub(crate) async fn quote_workspace(
     Json(new): Json<NewWorkspace>,
 ) -> Result<Json<QuoteView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
-    check(&new)?;
-    let document = document_of(&new);
-    let task = validated(&state, &new.name, &document, false)?;
-
     let Service(workspaces) = workspaces?;
     let Service(snapshots) = snapshots?;
+
+    check_name_is_free(&workspaces, &creator, &owner, &new.name).await?;
+    quote_new(&state, &workspaces, &snapshots, &owner, &new).await.map(Json)
+}
+
+async fn quote_new(
+    state: &AppState,
+    workspaces: &Workspaces,
+    snapshots: &Snapshots,
+    owner: &Owner<'_>,
+    new: &NewWorkspace,
+) -> Result<QuoteView, ApiError> {
+    check(new)?;
+    let document = document_of(new);
+    let task = validated(state, &new.name, &document, false)?;
     workspaces.tasks.check_origin(owner.project, &task).await?;
 
-    let home = place_volume(&state, &workspaces, &owner, &new, &document, None).await;
-    Ok(Json(workspaces.quote_creation(&state, &snapshots, &owner, &new, home.as_ref()).await?))
+    let home = place_volume(state, workspaces, owner, new, &document, None).await;
+    workspaces.quote_creation(state, snapshots, owner, new, home.as_ref()).await
 }
 
 /// Returns the amounts of a new workspace's quote.
 #[utoipa::path(post, path = "/v1/workspaces:estimate", tag = "estimates", request_body = NewWorkspace,
     responses((status = 200, description = "The estimate", body = EstimateView)))]
 pub(crate) async fn workspace(
-    state: State<AppState>,
+    State(state): State<AppState>,
     workspaces: Result<Service<Workspaces>, ApiError>,
     snapshots: Result<Service<Snapshots>, ApiError>,
     creator: Creator,
     Json(new): Json<NewWorkspace>,
 ) -> Result<Json<EstimateView>, ApiError> {
-    let Json(quote) = quote_workspace(state, workspaces, snapshots, creator, Json(new)).await?;
-    Ok(Json(quote.estimate))
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let Service(workspaces) = workspaces?;
+    let Service(snapshots) = snapshots?;
+
+    Ok(Json(quote_new(&state, &workspaces, &snapshots, &owner, &new).await?.estimate))
 }
 
 /// Quotes one start of a workspace, up to its time limit.
