@@ -109,6 +109,7 @@ export function ErrorDetail({ error }: { error: unknown }): ReactNode {
               <code>{field}</code> {message}
             </div>
           ))}
+          {problem.hint && !next && <div>{problem.hint}</div>}
         </NodeDetail>
       )}
       {page && (

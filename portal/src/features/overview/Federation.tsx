@@ -15,7 +15,7 @@ import { loadOf } from './load';
 const t = texts({
   label: ['Regions and their links', '区域及其连接'],
   chip_milli: [(count: string) => `${count} chips`, (count: string) => `${count} 张加速卡`],
-  cpu_milli: [(count: string) => `${count} cores`, (count: string) => `${count} 核`],
+  cpu_milli: [(count: string) => `${count} ${count === '1' ? 'core' : 'cores'}`, (count: string) => `${count} 核`],
   noPools: ['No pools', '无资源池'],
   here: ['This region', '本区域'],
   allocated: ['Allocated', '已分配'],

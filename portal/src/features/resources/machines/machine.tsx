@@ -28,7 +28,7 @@ export const words = texts({
 });
 
 const t = texts({
-  cores: [(count: string) => `${count} cores`, (count: string) => `${count} 核`],
+  cores: [(count: string) => `${count} ${count === '1' ? 'core' : 'cores'}`, (count: string) => `${count} 核`],
   disk: [(size: string) => `${size} disk`, (size: string) => `${size} 磁盘`],
   stopped: [(price: string) => `${price} while stopped`, (price: string) => `关机时 ${price}`],
   changeFailed: ['The last change failed.', '上一次变更失败。'],
