@@ -12,11 +12,12 @@ use cpi::reason::Reason;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use node_artifacts::{SealKey, SealedCopy, reads};
-use node_telemetry::spawn::{spawn_blocking, spawn_task};
+use node_telemetry::background;
+use node_telemetry::spawn::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -109,13 +110,15 @@ impl Datasets {
         let cores = Arc::clone(&self.sealings.cores);
         let own_key = key.clone();
 
-        let running = spawn_task(async move {
+        let (sender, receiver) = oneshot::channel();
+        background::spawn_finite("dataset_sealing", async move {
             let _core = if size_bytes >= QUEUED_BYTES_MIN { cores.acquire().await.ok() } else { None };
             let sealed = spawn_blocking(move || store.seal(own_key, &digests, &|| cancel.is_cancelled())).await;
-            sealed.map_err(failed)?.map_err(|error| reads::reason(&reads::classify(&error)))
+            let sealed = sealed.unwrap_or_else(|error| Err(error.into()));
+            let _ = sender.send(sealed.map_err(|error| reads::reason(&reads::classify(&error))));
         });
 
-        let outcome = running.map(|sealed| sealed.map_err(failed)?).boxed().shared();
+        let outcome = receiver.map(|sealed| sealed.map_err(failed)?).boxed().shared();
         Sealing { copy, key, outcome, asked_at: Instant::now(), _cancel: guard }
     }
 

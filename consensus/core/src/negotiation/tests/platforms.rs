@@ -5,6 +5,8 @@ use super::{submission, task, task_id};
 use crate::negotiation::{
     Attempt, Cause, Input, NegotiationConfig, PlatformLimits, Restrictions, RunNotice, start_failure,
 };
+use cpi::identifier::Cpi;
+use cpi::ids::MemberId;
 use cpi::reason::ReasonCode;
 use cpi::task::TaskSpec;
 
@@ -112,8 +114,16 @@ fn a_task_that_the_cheapest_pool_refuses_runs_in_a_more_expensive_one() {
 
 #[test]
 fn a_refused_task_does_not_wait_for_a_pool_that_its_filter_excludes() {
+    const IDENTIFIER: &str = "cpi:1:C91110108MA00CP019A-GI6450-G110100-A01.GC-VM-2870TF64-20P-400G-INX8480P_800.RS-INX8480P-112-1024G-15T-400~2VHNVZS";
     let mut net = net(1, &["p", "q"], true);
+
+    // A filter matches only pools that have an identifier.
+    let cpi = Cpi::parse(IDENTIFIER).unwrap();
+    net.nodes[1].pools[0].spec.identifiers = vec![IDENTIFIER.to_owned()];
+    net.feed(1, Input::Pools(net.nodes[1].pools.clone()));
+    net.feed(0, Input::Identifiers { member: MemberId(2), identifiers: vec![(cpi.stable_key(), cpi)] });
     limit(&mut net, 1, unisolated());
+    net.gossip();
 
     let mut spec = task();
     spec.placement.filter = Some("pool = p".to_owned());
