@@ -1,6 +1,7 @@
 //! The suite against a real OpenStack, through the plugin as a process. Run by `make backends BACKENDS=openstack`.
 
 mod ordinary_cloud;
+mod tenants;
 
 use crate::common;
 use adapter_contract::contract::{Adapter as _, RunKey};

@@ -1,4 +1,4 @@
-//! The conformance cases on guests and firewalls, which a cloud with Nova's fake driver cannot show.
+//! The conformance cases on guests and firewalls, against a simulated cloud.
 
 use super::{CLASS, Setting, prepared};
 use crate::common;
