@@ -37,6 +37,8 @@ ${CARGO:-scripts/cargo.py} locate-project >/dev/null
 touch adapters/src/bin/causeway-runner.rs
 CAUSEWAY_STATIC_TO=$folder RUSTC_WRAPPER=$PWD/scripts/runner.sh \
   ${CARGO:-scripts/cargo.py} build --profile "$PROFILE" ${CARGO_SCOPE:---workspace} --bin causeway-runner >&2
+# Cargo would repeat this build's warnings, which the usual wrapper does not cause, until it compiles the program again.
+touch adapters/src/bin/causeway-runner.rs
 built=$(find "$folder" -type f -name 'causeway_runner*' ! -name '*.d')
 [ -n "$built" ] || { echo "runner.sh: cargo did not link causeway-runner" >&2; exit 1; }
 linked=$(LC_ALL=C ldd "$built" 2>&1 || true)
