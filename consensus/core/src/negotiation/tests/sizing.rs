@@ -3,7 +3,8 @@
 use super::net::Net;
 use super::{pool, submission, task_id};
 use crate::negotiation::{
-    BookedPeriod, Booking, BookingOrder, Cause, Input, NegotiationConfig, Quota, Restrictions, RunNotice, start_failure,
+    Attempt, BookedPeriod, Booking, BookingOrder, Cause, Input, NegotiationConfig, Quota, Restrictions, RunNotice,
+    start_failure,
 };
 use consensus_base::time::Timestamp;
 use cpi::ids::MemberId;
@@ -142,6 +143,61 @@ fn a_platforms_refusal_shrinks_the_defaults_without_using_an_attempt() {
         pass(&mut net, 3);
         assert_eq!(size(&net, 1), Some([4, 32_768, 12]), "{code}");
     }
+}
+
+/// A provider whose executor starts nothing, and a task of one chip that is bound there.
+fn bound_on_a_platform() -> Net {
+    let mut net = net(&[64]);
+    net.make_manual(1, 0);
+    net.feed(1, Input::Restrict(Restrictions::default()));
+    net.gossip();
+    assert_eq!(submit(&mut net, 1, gpus(1000)), Some([8, 65_536, 100]));
+    net
+}
+
+fn bound_run(net: &Net) -> Attempt {
+    Attempt { task: task_id(1), fence: net.nodes[0].disk.custody[&task_id(1)].fence }
+}
+
+/// Refuses every run at the provider until the task is no longer placed. Returns the sizes that it was tried with.
+fn refuse_all(net: &mut Net) -> Vec<[u64; 3]> {
+    let mut tried = Vec::new();
+    while let Some(size) = size(net, 1).filter(|_| net.holder(0, task_id(1)) == Some(1)) {
+        tried.push(size);
+        let refusal = RunNotice::not_started(start_failure("p", ReasonCode::NotPermitted.into()), Cause::StartFailure);
+        net.feed(1, Input::Run(bound_run(net), refusal));
+        pass(net, 3);
+    }
+    tried
+}
+
+#[test]
+fn a_task_that_has_run_keeps_its_size_through_a_sites_refusal() {
+    let mut net = bound_on_a_platform();
+    let run = bound_run(&net);
+    net.feed(1, Input::Run(run, RunNotice::Started));
+    pass(&mut net, 1);
+    net.feed(1, Input::Run(run, RunNotice::Failed(ReasonCode::RunLost.into())));
+    pass(&mut net, 60);
+
+    assert_eq!(refuse_all(&mut net), [[8, 65_536, 100]]);
+    pass(&mut net, 400);
+    assert_eq!(size(&net, 1), Some([8, 65_536, 100]));
+}
+
+#[test]
+fn a_task_gets_its_whole_share_back_once_a_site_has_refused_its_smallest_size() {
+    let mut net = net(&[64, 64]);
+    net.make_manual(1, 0);
+    net.feed(1, Input::Restrict(Restrictions::default()));
+    net.feed(2, Input::Cordon { pool: "p".to_owned(), cordoned: true });
+    net.gossip();
+    submit(&mut net, 1, gpus(1000)).unwrap();
+
+    assert_eq!(refuse_all(&mut net).last(), Some(&[1, 256, 1]));
+    net.feed(2, Input::Cordon { pool: "p".to_owned(), cordoned: false });
+    pass(&mut net, 60);
+    assert_eq!((net.holder(0, task_id(1)), size(&net, 1)), (Some(2), Some([8, 65_536, 100])));
 }
 
 #[test]

@@ -33,6 +33,9 @@ use cpi::task::{Resources, TaskDocument};
 #[derive(Debug, Clone, Copy)]
 struct Range {
     floor: Quantity,
+    /// The ceiling at submission.
+    full: Quantity,
+    /// That, less what platforms have refused to start.
     ceiling: Quantity,
     /// The ceiling, less what regions have declined since the task last waited.
     limit: Quantity,
@@ -63,8 +66,8 @@ impl Sizing {
         let task = read_document(document).ok()?;
         let time = RunTime::of(&task);
         let is_booked = task.job.booking.is_some();
-        let exactly =
-            |base| Range { floor: base, ceiling: base, limit: base, kept: Quantity::default(), time, is_booked };
+        let kept = Quantity::default();
+        let exactly = |base| Range { floor: base, full: base, ceiling: base, limit: base, kept, time, is_booked };
         let mut ranges: Vec<Range> = ceiling.variants.iter().map(|way| exactly(way.base)).collect();
         for (variant, amount) in chosen_amounts(&task) {
             *amount.field(&mut ranges.get_mut(variant)?.floor) = amount.of(&Resources::default());
@@ -165,16 +168,25 @@ impl Task {
 
     /// Lowers the ceiling if a platform may have refused to start the bound run for its size. Returns whether it did.
     pub(super) fn shrink_after(&mut self, refusal: &Reason) -> bool {
+        // A task that has run could fail with less, so it waits for a site's rule to change.
+        let may_be_size = refusal.code == ReasonCode::ShapeTooLarge
+            || (self.cause.is_lasting(refusal) && !self.history().has_started);
+        if !may_be_size {
+            return false;
+        }
+
         let Some((sizing, binding)) = self.sizing.as_mut().zip(self.custody.binding.as_ref()) else { return false };
         let variant = usize::from(binding.target.variant);
         let Some((range, way)) = sizing.0.get_mut(variant).zip(self.need.variants.get(variant)) else { return false };
-        let may_help =
-            way.base != range.floor && (refusal.code == ReasonCode::ShapeTooLarge || self.cause.is_lasting(refusal));
-        if may_help {
-            // A flavour's disk is usually much further below its host's than its memory is.
-            range.ceiling = most(&divided(&way.base, [2, 2, 8]), &range.floor);
+        if way.base == range.floor {
+            // No size was small enough, so the refusals had another cause.
+            range.ceiling = range.full;
+            return false;
         }
-        may_help
+
+        // A flavour's disk is usually much further below its host's than its memory is.
+        range.ceiling = most(&divided(&way.base, [2, 2, 8]), &range.floor);
+        true
     }
 }
 
