@@ -100,7 +100,9 @@ impl Datasets {
     /// Sends the order if it can be carried out now. Also returns the ciphertext that it names.
     async fn ask_to_keep(&self, ordered: &Ordered) -> Result<(CopyStatus, Option<EncryptedCopy>), Reason> {
         let Ordered { entry, content, member, order, was_stored } = ordered;
-        let (id, member) = (entry.1.id, *member);
+        let id = entry.1.id;
+        let member = *member;
+
         if !was_stored && self.policy(&order.project)?.is_on_hold(member) {
             return Ok((CopyStatus::Waiting(node_tasks::holds::explanation(&order.project)), None));
         }
@@ -139,7 +141,8 @@ impl Datasets {
     async fn find_sources(&self, ordered: &Ordered) -> Result<Option<(Option<EncryptedCopy>, Access)>, Reason> {
         let Ordered { entry, content, member, order, .. } = ordered;
         let (key, version) = entry;
-        let (id, member) = (version.id, *member);
+        let id = version.id;
+        let member = *member;
         let gets_ciphertext = order.automatic_ms.is_some() && version.gets_ciphertext(member, self.me);
 
         // Only a new attempt needs a ticket. One that starts without fails at once, and is repeated.
