@@ -8,6 +8,9 @@ import type { Query } from '@/ui/states';
 /** Long values stay on one line. */
 export const YAML_STYLE = { lineWidth: 0, flowCollectionPadding: false } as const;
 
+/** Where the files of an environment are among the inputs, as with the CLI. */
+export const ENVIRONMENT_FOLDER = '.causeway-requirements/';
+
 type Units = Record<string, number>;
 
 const BYTES: Units = { TiB: 2 ** 40, TB: 1e12, GiB: 2 ** 30, GB: 1e9, MiB: 2 ** 20, MB: 1e6, KiB: 2 ** 10 };

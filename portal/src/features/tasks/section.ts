@@ -56,6 +56,7 @@ export const data: Section = {
       allowed: views,
       component: lazy(() => import('./datasets/Datasets')),
     },
+    { path: '/tasks/datasets/:name/:version', allowed: views, component: lazy(() => import('./datasets/VersionPage')) },
     {
       path: '/tasks/volumes',
       label: ['Volumes', '存储卷'],

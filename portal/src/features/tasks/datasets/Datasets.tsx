@@ -9,12 +9,12 @@ import { useAccess } from '@/api/session';
 import { quoted, QuotedButton, type Quoted } from '@/features/billing/QuotedDialog';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { CodeBlock, CopyButton } from '@/ui/Copy';
+import { CodeBlock } from '@/ui/Copy';
 import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { bytes, number } from '@/ui/format';
 import { NodeDetail } from '@/ui/NodeDetail';
-import { Facts, Page } from '@/ui/Page';
+import { Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
@@ -22,10 +22,11 @@ import { usePaging, useQueryParams, type Paging } from '@/ui/url';
 import { useRegions } from '../choices';
 import { PartsSwitch, useHidesParts } from '../parts';
 import { CurrentProject, ProjectPanel, type InProject } from '../ProjectList';
-import { taskPath } from '../task';
 import { Cache } from './Cache';
 import { OneCopy, ProtectDataset } from './Copies';
+import { versionPath, versionsPath } from './paths';
 import { UploadDataset } from './UploadDataset';
+import { useVersion, VersionFacts } from './VersionFacts';
 
 type Dataset = Schema['DatasetView'];
 
@@ -37,15 +38,14 @@ const t = texts({
   ],
   all: ['All datasets', '全部数据集'],
   version: ['Version', '版本'],
+  open: [
+    (version: number) => `Version ${version} and its lineage`,
+    (version: number) => `版本 ${version} 及其数据血缘`,
+  ],
   size: ['Size', '大小'],
   files: ['Files', '文件数'],
   stored: ['Stored in', '存储区域'],
-  cached: ['Cached in', '缓存区域'],
   restrictions: ['Restricted to', '限制范围'],
-  input: ['Input', '输入'],
-  site: ['Folder of the site', '本站目录'],
-  pools: ['Pools', '资源池'],
-  writer: ['Output of', '来源任务'],
   none: ['This project has no datasets', '该项目没有数据集'],
   hidden: [
     (count: number) => `Hidden datasets of built environments: ${count}`,
@@ -91,33 +91,7 @@ function Places({ dataset }: { dataset: Dataset }): ReactNode {
 }
 
 function Details({ dataset: { project, reference } }: { dataset: Dataset }): ReactNode {
-  const request = { headers: { 'X-Project': project }, params: { path: { dataset: reference } } };
-  const query = useQuery({
-    queryKey: ['dataset', project, reference],
-    queryFn: () => body(http.GET('/v1/datasets/{dataset}', request)),
-  });
-  const input = `data:${reference}`;
-  return (
-    <Loaded query={query}>
-      {(dataset) => (
-        <Facts
-          items={[
-            [
-              t.input,
-              <span key="input" className="row">
-                <code>{input}</code> <CopyButton text={input} />
-              </span>,
-            ],
-            [t.cached, dataset.cached_in.join(', ')],
-            [t.site, dataset.site_folder],
-            [t.pools, dataset.pools.join(', ')],
-            [t.writer, dataset.task && <Link to={taskPath(dataset.task)}>{dataset.task}</Link>],
-            [common.user, dataset.created_by],
-          ]}
-        />
-      )}
-    </Loaded>
-  );
+  return <Loaded query={useVersion(project, reference)}>{(dataset) => <VersionFacts dataset={dataset} />}</Loaded>;
 }
 
 async function quoteCopy({ project, reference: dataset }: Dataset, region: string): Promise<Quoted<unknown>> {
@@ -202,7 +176,6 @@ function DatasetList({ project }: InProject): ReactNode {
     },
     ...POLL,
   });
-  const versions = (of: string): string => `?${new URLSearchParams({ project, name: of }).toString()}`;
   const actions = (
     <>
       {name && <Button onClick={() => change({ name: null })}>{t.all}</Button>}
@@ -223,8 +196,19 @@ function DatasetList({ project }: InProject): ReactNode {
           </Notice>
         }
         columns={[
-          { title: common.name, cell: (row) => (name ? row.name : <Link to={versions(row.name)}>{row.name}</Link>) },
-          { title: t.version, align: 'right', cell: ({ version }) => version },
+          {
+            title: common.name,
+            cell: (row) => (name ? row.name : <Link to={versionsPath(project, row.name)}>{row.name}</Link>),
+          },
+          {
+            title: t.version,
+            align: 'right',
+            cell: (row) => (
+              <Link to={versionPath(row)} aria-label={t.open(row.version)}>
+                {row.version}
+              </Link>
+            ),
+          },
           { title: t.size, align: 'right', cell: ({ size_bytes }) => bytes(size_bytes) },
           { title: t.files, align: 'right', secondary: true, cell: ({ files }) => number(files) },
           { title: t.stored, wrap: true, cell: (dataset) => <Places dataset={dataset} /> },

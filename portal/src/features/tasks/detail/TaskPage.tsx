@@ -13,6 +13,8 @@ import { Loaded, NotFound } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { UrlTabs } from '@/ui/UrlTabs';
 import { cancel, mayCancel, mayEnter, mayExtend, mayRerun } from '../commands';
+import { words } from '../lineage/labels';
+import { Lineage } from '../lineage/Lineage';
 import { Logs } from '../logs/Logs';
 import { OpenApp } from '../OpenApp';
 import { isBuildName } from '../parts';
@@ -143,6 +145,11 @@ function Details({ task }: { task: Task }): ReactNode {
           isOpen && { key: 'files', label: t.files, children: <RunFiles task={task} /> },
           !isDeferred(task) && { key: 'placement', label: t.placement, children: <Placement task={task} /> },
           { key: 'document', label: t.document, children: <TaskDocument task={task} /> },
+          {
+            key: 'lineage',
+            label: words.lineage,
+            children: <Lineage project={task.project ?? 'default'} subject={task.id} state={task.state} />,
+          },
           !neverLeft && { key: 'residency', label: t.residency, children: <Residency task={task} /> },
         ]}
       />

@@ -1,6 +1,6 @@
 /** One service: its replicas and traffic, and a box to try its model. */
 
-import { useQuery } from '@tanstack/react-query';
+import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { Alert, Button } from 'antd';
 import type { ReactNode } from 'react';
 import { Link, useNavigate, useParams } from 'react-router';
@@ -20,9 +20,11 @@ import { Facts, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { useLifetimeCosts } from '../lifetime';
+import { Lineage } from '../lineage/Lineage';
 import { costText } from '../list/runs';
 import { CurrentProject, type InProject } from '../ProjectList';
 import { formPath } from '../submit/kinds';
+import { replicaOfService } from './documents';
 import { Keys } from './Keys';
 import { addressOf, serviceStates, target, withDetail, words, type Service } from './service';
 import { Traffic } from './Traffic';
@@ -189,6 +191,22 @@ function Replicas({ replicas }: { replicas: Schema['ServiceReplica'][] }): React
   );
 }
 
+/** Shows nothing until the current version has had a replica. */
+function ServiceLineage({ service }: { service: Service }): ReactNode {
+  const { project, name, version, state } = service;
+  const hasReplica = service.replicas.some((replica) => replica.version === version && replica.task);
+  const query = useQuery({
+    queryKey: ['service-replica', project, name, { version, hasReplica }],
+    queryFn: () => replicaOfService(service),
+    placeholderData: keepPreviousData,
+  });
+  return (
+    <Loaded query={query}>
+      {(replica) => replica && <Lineage project={project} subject={replica.id} service={service} state={state} />}
+    </Loaded>
+  );
+}
+
 function Details({ service }: { service: Service }): ReactNode {
   const { can } = useAccess();
   const { name, project, spec, state, detail, failed_task: failed } = service;
@@ -233,6 +251,7 @@ function Details({ service }: { service: Service }): ReactNode {
       <Replicas replicas={service.replicas} />
       {can('submit', project) && <Keys service={service} />}
       <Traffic service={service} />
+      <ServiceLineage key={service.version} service={service} />
     </Page>
   );
 }

@@ -101,10 +101,10 @@ function withoutReplica(replica: Spec, { name, version, spec }: Service): Spec {
 }
 
 /**
- * The document of a service's current version, or `null` if no replica of that version is stored. No route returns it,
- * so it is read from a replica. The oldest is preferred: later ones may have a pinned image or region.
+ * A stored replica of a service's current version, or `null`. No route returns the version's document, so it is read
+ * from a replica. The oldest is preferred: later ones may have a pinned image or region.
  */
-export async function documentOfService(service: Service): Promise<string | null> {
+export async function replicaOfService(service: Service): Promise<{ id: string; document: Spec } | null> {
   const { name, project, version } = service;
   const submitted_after = service.versions.find(({ number }) => number === version)?.created_at;
   const query = { project, service: name, submitted_after, order_by: 'submitted', limit: REPLICAS_SEARCHED };
@@ -113,10 +113,16 @@ export async function documentOfService(service: Service): Promise<string | null
 
   for (const id of [...oldest.items.map((task) => task.id), ...current.slice(0, 1)]) {
     const { document } = await body(http.GET('/v1/tasks/{id}/document', { params: { path: { id } } }));
-    if (!current.includes(id) && document.env?.[VERSION_VARIABLE] !== `${name}:${version}`) continue;
-
-    const restored = { ...withoutReplica(document, service), service: serviceBlock(service.spec) };
-    return toYaml(restored);
+    if (current.includes(id) || document.env?.[VERSION_VARIABLE] === `${name}:${version}`) return { id, document };
   }
   return null;
+}
+
+/** The document of a service's current version, or `null` if no replica of that version is stored. */
+export async function documentOfService(service: Service): Promise<string | null> {
+  const replica = await replicaOfService(service);
+  if (!replica) return null;
+
+  const restored = { ...withoutReplica(replica.document, service), service: serviceBlock(service.spec) };
+  return toYaml(restored);
 }

@@ -8,11 +8,12 @@ import { common } from '@/i18n/common';
 import { bytes } from '@/ui/format';
 import { Meter, Panel } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
+import { ENVIRONMENT_FOLDER } from '../document';
 import { progressText } from '../detail/Transfer';
 import type { Draft, Path } from './draft';
 import { Problems, TextField, useEditor } from './fields';
 import type { Part } from './useStoredDraft';
-import { ENVIRONMENT_FOLDER, type Uploads } from './useUploads';
+import type { Uploads } from './useUploads';
 import { Withheld } from './Withheld';
 
 const t = texts({

@@ -4,6 +4,7 @@ import { useEffect, useRef, useState } from 'react';
 import { http, idempotencyKey } from '@/api/client';
 import { uploadArtifact, type Stored } from '@/api/upload';
 import { texts } from '@/i18n';
+import { ENVIRONMENT_FOLDER } from '../document';
 import { findDependencies, layoutFile, type Dependencies } from './dependencies';
 import type { Draft } from './draft';
 import { byPath, packFolder, type LeftOut } from './folder';
@@ -60,9 +61,6 @@ function enterFolder(draft: Draft, path: string, { digest, size_bytes }: Stored)
   const entered = rest.with(['inputs', rest.keys(['inputs']).length], { path, folder: true, digest, size_bytes });
   return path === '.' ? entered.with(['workdir'], undefined) : entered;
 }
-
-/** Where the files of an environment are among the inputs, as with the CLI. */
-export const ENVIRONMENT_FOLDER = '.causeway-requirements/';
 
 export function withoutEnvironmentFiles(draft: Draft): Draft {
   const others = draft.strings(['environment', 'inputs']);
