@@ -309,6 +309,10 @@ def test_a_service_is_started_from_a_file_and_taken_down(client, tmp_path):
     (tmp_path / "web.yaml").write_text(document + "service: { ready: /page.txt }\n")
     service = client.services.wait(client.services.up(tmp_path / "web.yaml"), timeout=60)
     assert client.get(service.replicas[0].task).state == "running"
+    assert client.get("service:web").id == service.replicas[0].task
+    assert client.services.get("service:web").name == "web"
+    with pytest.raises(ApiError, match="no task"):
+        client.cancel("service:web")
     assert [(one.name, one.state) for one in client.services] == [("web", "ready")]
     with pytest.raises(ApiError, match="no earlier version"):
         client.services.rollback("web")

@@ -1,5 +1,6 @@
 """Submit tasks to a Causeway node, follow them and fetch their outputs."""
 
+from ._addresses import Address, Recipe
 from ._chips import Chip
 from ._extension import Extension
 from ._machines import Machine
@@ -46,6 +47,7 @@ from .models import (
 )
 
 __all__ = [
+    "Address",
     "ApiError",
     "Approval",
     "Artifact",
@@ -75,6 +77,7 @@ __all__ = [
     "QuoteDeclined",
     "QuotedOffer",
     "Reason",
+    "Recipe",
     "Refusal",
     "Replica",
     "Restrictions",

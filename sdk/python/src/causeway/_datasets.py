@@ -6,7 +6,7 @@ import time
 import warnings
 from collections.abc import Sequence
 from itertools import chain
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from urllib.parse import quote
 
 from ._checkout import remove_leftovers
@@ -28,7 +28,10 @@ def warn_of_unpurged(purge: Json) -> None:
 
 
 class DatasetCalls:
-    """A dataset is given as a `Dataset`, as `NAME@VERSION`, or as `NAME` for the latest version."""
+    """A dataset is given as a `Dataset`, as `NAME@VERSION`, or as `NAME` for the latest version.
+
+    `data:` may precede the name.
+    """
 
     _connection: Connection
 
@@ -108,7 +111,15 @@ class DatasetCalls:
         """Verifies and writes a dataset's files into `folder`, over those of the same names. Returns their places.
 
         Unchanged files that an earlier call left of another version are removed. `delete` removes all other files too.
+        `data:NAME@VERSION/PATH` writes only that file or folder, as `folder/PATH`, and removes nothing.
         """
+        only = "."
+        if isinstance(dataset, str):
+            dataset, _, path = dataset.partition("/")
+            only = str(PurePosixPath(path))
+        if delete and only != ".":
+            raise ValueError("delete needs a whole dataset, not a path in one")
+
         found = Dataset.parse(self._connection.call("POST", _path(dataset) + "/fetch"))
         if found.raw["copying"]:
             self._await_copy(found, found.raw["copying"][0]["region"])
@@ -121,11 +132,17 @@ class DatasetCalls:
             parts = self._parts(found, found.raw["digest"])
             sources = self._parts(found, found.raw["listed_digest"]) if "listed_digest" in found.raw else parts
             for part, source in zip(parts, sources, strict=True):
-                written += save(part, self._connection.download(source.digest), root, names)
+                # Small files are in archives, which have no index.
+                if only == "." or part.unpack_into is not None or PurePosixPath(part.path).is_relative_to(only):
+                    written += save(part, self._connection.download(source.digest), root, names, only=only)
             names.report()
-            remove_leftovers(root, f"{found.raw['project']}/{found.name}", written, delete)
+            if only == ".":
+                remove_leftovers(root, f"{found.raw['project']}/{found.name}", written, delete)
         except OSError as error:
             raise CausewayError(f"cannot save the dataset: {error}") from error
+
+        if only != "." and not written:
+            raise CausewayError(f"{found.reference} has no file in {only!r}")
         return written
 
     def estimate_dataset(self, dataset: Dataset | str, region: str | None = None) -> Estimate:

@@ -26,10 +26,12 @@ def save(
     names: Names,
     merge: Merge | None = None,
     chunk_list: bytes = b"",
+    only: str = ".",
 ) -> list[Path]:
     """Verifies an output and writes it below `root`. Returns the places of its files and links.
 
-    An archive is verified by its `chunk_list`, if that is given, and otherwise by its digest.
+    An archive is verified by its `chunk_list`, if that is given, and otherwise by its digest. Of an archive, `only`
+    this file or folder is written.
     """
     if artifact.unpack_into is None:
         names.add_file(artifact.path)
@@ -45,7 +47,7 @@ def save(
             _receive(artifact, chunks, file)
         file.seek(0)
         with tarfile.open(fileobj=file, mode="r:") as archive:
-            return list(_unpack(archive, root, artifact.unpack_into, names, merge))
+            return list(_unpack(archive, root, artifact.unpack_into, names, merge, only))
 
 
 def _receive(artifact: Artifact, chunks: Iterable[bytes], file: IO[bytes]) -> None:
@@ -76,13 +78,16 @@ def _receive_listed(artifact: Artifact, chunks: Iterable[bytes], chunk_list: byt
         raise mismatch
 
 
-def _unpack(archive: tarfile.TarFile, root: Path, into: str, names: Names, merge: Merge | None) -> Iterator[Path]:
-    for entry in archive:
+def _unpack(
+    archive: tarfile.TarFile, root: Path, into: str, names: Names, merge: Merge | None, only: str
+) -> Iterator[Path]:
+    entries = [entry for entry in archive if only == "." or PurePosixPath(into, entry.name).is_relative_to(only)]
+    for entry in entries:
         if not entry.isdir():
             names.add_file(str(PurePosixPath(into, entry.name)))
 
     _place(root, into, names).mkdir(exist_ok=True)
-    for entry in archive:
+    for entry in entries:
         name = str(PurePosixPath(into, entry.name))
         path = _place(root, name, names)
         if entry.isdir():

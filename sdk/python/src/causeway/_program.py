@@ -1,6 +1,6 @@
-"""Sends folders and environments with the `causeway` program, so that its rules are the only ones.
+"""Runs the `causeway` program to send folders and to follow addresses, so that its rules are the only ones.
 
-`node/interfaces/commands/src/task/files/for_sdk.rs` describes the exchange.
+`node/interfaces/commands/src/task/files/for_sdk.rs` describes the exchange with a `Sender`.
 """
 
 import importlib.metadata
@@ -20,6 +20,8 @@ from .models import Json
 REMEDY = "install the SDK's wheel for this system, which has it, or put `causeway` of the same release on PATH"
 # These would make the program choose another node or login than the client's.
 SELECTORS = ("CAUSEWAY_CONTEXT", "CAUSEWAY_REGION", "CAUSEWAY_DATA_DIR", "CAUSEWAY_API_KEY_FILE", "CAUSEWAY_PROJECT")
+# For each of the program's exit codes that means a refusal, the status and code that the node gives it.
+REFUSALS = {3: (404, "not_found"), 4: (403, "forbidden"), 5: (409, "conflict")}
 
 
 def in_wheel() -> Path | None:
@@ -35,6 +37,34 @@ def in_wheel() -> Path | None:
 
 def find() -> Path | str | None:
     return in_wheel() or shutil.which("causeway")
+
+
+def run(connection: Connection, verb: str, *arguments: str) -> bytes:
+    """Runs a command with the client's login, and returns the JSON that it prints. Its warnings are logged."""
+    program = find()
+    if program is None:
+        raise CausewayError(f"this call needs the `causeway` program: {REMEDY}")
+
+    command = [program, "-o", "json", verb, *arguments]
+    try:
+        done = subprocess.run(
+            command, env=_variables(connection), stdin=subprocess.DEVNULL, capture_output=True, check=False
+        )
+    except OSError as error:
+        raise CausewayError(f"cannot run {program}: {error}; {REMEDY}") from error
+
+    notes, _, failure = ("\n" + done.stderr.decode(errors="replace")).partition("\nerror: ")
+    for note in notes.splitlines():
+        if note.startswith("warning: "):
+            logging.getLogger("causeway").warning("%s", note.removeprefix("warning: "))
+    if done.returncode == 0:
+        return done.stdout
+
+    detail = failure.strip() or f"{program} ended with exit code {done.returncode}: {notes.strip()}"
+    if refusal := REFUSALS.get(done.returncode):
+        status, code = refusal
+        raise ApiError(status, {"code": code, "detail": detail})
+    raise Unreachable(detail) if detail.startswith("cannot reach the node") else CausewayError(detail)
 
 
 class Sender:

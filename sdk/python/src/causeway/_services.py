@@ -19,7 +19,10 @@ POLL_SECONDS = 0.5
 
 
 class Services:
-    """The calls of `Client.services`. Iterating over it yields the project's services."""
+    """The calls of `Client.services`. Iterating over it yields the project's services.
+
+    A service is given as `NAME` or `service:NAME`.
+    """
 
     def __init__(self, connection: Connection, read: Callable[[Any], tuple[str, Path]]) -> None:
         self._connection = connection
@@ -154,4 +157,4 @@ def _changed(raw: Json) -> Service:
 
 
 def _path(name: str) -> str:
-    return "/v1/services/" + quote(name, safe="")
+    return "/v1/services/" + quote(name.removeprefix("service:"), safe="")

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Self
-from urllib.parse import quote
 
+from ._addresses import address_text, task_path
 from ._http import Connection
 from .models import Json, Task
 
@@ -90,7 +90,8 @@ class TableCalls:
 
         `sort` is `time`, `cost`, `chips`, or the name of a metric or parameter. After `-`, the highest comes first.
         """
-        params = {"name": name, "state": state, "array": array and _id(array), "service": service, "order_by": sort}
+        params = {"name": name, "state": state, "array": array and address_text(array), "order_by": sort}
+        params["service"] = service and service.removeprefix("service:")
         for page in self._pages("/v1/tasks:table", {**params, "sums": "false"}):
             if page["truncated"] and not page.get("next_page_token"):
                 logging.getLogger("causeway").warning("only the newest of %d tasks were sorted", page["total"])
@@ -98,11 +99,11 @@ class TableCalls:
 
     def row(self, task: Task | str) -> TaskRow:
         """Returns a task's status with its time, cost, commit, parameters and metrics."""
-        return TaskRow.parse(self._connection.call("GET", f"/v1/tasks/{quote(_id(task), safe='')}/row"))
+        return TaskRow.parse(self._connection.call("GET", task_path(self._connection, task) + "/row"))
 
     def cost(self, task: Task | str) -> Amounts:
         """Returns what a task, or all elements of an array, have cost so far."""
-        return _cost(self._connection.call("GET", f"/v1/tasks/{quote(_id(task), safe='')}/cost")["totals"])
+        return _cost(self._connection.call("GET", task_path(self._connection, task) + "/cost")["totals"])
 
     def spending(
         self, month: str | None = None, *, user: str | None = None, group_by: str | None = None
@@ -121,7 +122,3 @@ class TableCalls:
             if not (token := page.get("next_page_token")):
                 return
             params["page_token"] = token
-
-
-def _id(task: Task | str) -> str:
-    return task.id if isinstance(task, Task) else task

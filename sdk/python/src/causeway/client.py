@@ -17,6 +17,8 @@ from pathlib import Path
 from typing import Any, Self
 from urllib.parse import quote
 
+from . import _program
+from ._addresses import Address, Option, Recipe, address_text, recipes, repeated_document, task_path
 from ._chips import Chips
 from ._chunks import CHUNKED_BYTES_MIN
 from ._datasets import DatasetCalls, warn_of_unpurged
@@ -69,7 +71,8 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
     """A client of one node.
 
     Arguments default to CAUSEWAY_ADDR, CAUSEWAY_TOKEN, CAUSEWAY_PROJECT and CAUSEWAY_CA_FILE, and then to the context
-    that `login` or `causeway login` saved. A task is given as a `Task`, or by its id, short id or name.
+    that `login` or `causeway login` saved. A task is given as a `Task`, or by its id, short id, name or address:
+    `task:NAME`, `data:NAME@VERSION` for the task that wrote it, or `service:NAME` for one of its current replicas.
 
     Each call that starts paid work is held to the node's quote for it. Its `confirm` gets that `StartQuote` first, and
     the call raises `QuoteDeclined` unless it returns true.
@@ -160,6 +163,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         up_to: Estimate | None = None,
         fresh: bool | None = None,
         confirm: Confirm | None = None,
+        git_commit: str | None = None,
     ) -> Task:
         """Uploads the local inputs and submits a task, exactly as in `plan` if that is given.
 
@@ -172,6 +176,8 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         The `workdir` is sent without a checkpoint that `outputs` or `attach` has put there, so that the run starts
         fresh. Any other files in the checkpoint's place are sent, with a warning. `fresh=True` leaves out both kinds,
         and `fresh=False` sends both.
+
+        `git_commit` is recorded in place of the folder's commit. An empty one records none.
         """
         has_terms = plan is not None or up_to is not None
         if has_terms and confirm is not None:
@@ -191,8 +197,8 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             inputs.upload()
 
         headers = {"Idempotency-Key": idempotency_key or uuid.uuid4().hex}
-        if inputs.git_commit:
-            headers["X-Git-Commit"] = inputs.git_commit
+        if commit := inputs.git_commit if git_commit is None else git_commit:
+            headers["X-Git-Commit"] = commit
 
         def post(terms: Json) -> Task:
             return Task.parse(call("POST", "/v1/tasks", json=resolved, headers=headers, params=params | terms))
@@ -209,6 +215,55 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             self._submitted[task.id] = began
         _warn(task, task.warnings)
         return task
+
+    def rerun(
+        self,
+        address: Address,
+        command: str | Sequence[str] = (),
+        *,
+        latest: bool = False,
+        follow_links: bool = False,
+        idempotency_key: str | None = None,
+        confirm: Confirm | None = None,
+        **options: Option,
+    ) -> Task:
+        """Submits a task again with its code, inputs and settings, as `causeway run --from` does.
+
+        From a dataset's address, the task that wrote it runs again, and returns the outputs that went to datasets or
+        buckets. With `latest`, it reads the latest versions of its datasets. `command` and `options` override its
+        settings. Those are the options of `causeway run`, as in `memory="8G", env={"SEED": 7}, in_="dalian"`.
+        """
+        text = address_text(address)
+        words = [command] if isinstance(command, str) else command
+        document = repeated_document(self._connection, text, words, {**options, "latest": latest})
+
+        # The commit is that of the code, which need not be the current folder's.
+        commit = None
+        if not options.get("workdir"):
+            commit = self.row(text.partition("/")[0] if text.startswith("task:") else text).git_commit or ""
+        if commit and any(options.get(name) for name in ("input", "environment", "no_workdir")):
+            commit = commit.removesuffix("-dirty") + "-dirty"
+
+        return self.submit(
+            document, follow_links=follow_links, idempotency_key=idempotency_key, confirm=confirm, git_commit=commit
+        )
+
+    def show(self, address: Address) -> list[Recipe]:
+        """Returns the recipe of a task, a dataset's version or a service, and then those of its nearest ancestors."""
+        return recipes(self._connection, address)
+
+    def download(self, address: Address, folder: str | os.PathLike[str], *, code: bool = False) -> None:
+        """Saves a task's outputs or a dataset in `folder`, as `causeway get` does. An address may end in a path in them.
+
+        With `code`, saves the code and the other uploads of the task that made it. `folder` must then be new or empty.
+        """
+        text = address_text(address)
+        if text.startswith("data:") and not code:
+            self.download_dataset(text, folder)
+            return
+
+        # The program would take `-` for its standard output.
+        _program.run(self._connection, "get", *(["--code"] if code else []), "--", text, os.path.abspath(folder))
 
     def retry(
         self,
@@ -228,7 +283,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         body = _given(max_runtime=max_runtime, memory=memory, storage=storage)
         body |= _given(checkpoint=_selector(checkpoint), fresh=fresh or None)
         # A name moves on to the new task, and the request may be repeated.
-        path = _path(self.get(task)) + "/retry"
+        path = self._path(self.get(task)) + "/retry"
         return Task.parse(start_quoted(self._connection, path, body, confirm, waits_for_files=True))
 
     def extend(
@@ -250,29 +305,29 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         seconds = math.ceil((by or to or timedelta()).total_seconds())
         body = {"max_runtime_s": seconds if by is None else self.purchase(found).max_runtime_s + seconds}
 
-        extension = Extension.parse(start_quoted(self._connection, _path(found) + "/extend", body, confirm))
+        extension = Extension.parse(start_quoted(self._connection, self._path(found) + "/extend", body, confirm))
         if extension.cause is not None:
             _warn(found, [f"it continues from its checkpoint, as this run cannot be lengthened: {extension.cause}"])
         return extension
 
     def get_quote(self, task: Task | str) -> Quote:
         """Returns the most that a task, or each element of an array, is charged."""
-        return Quote.parse(self._connection.call("GET", _path(task) + "/quote"))
+        return Quote.parse(self._connection.call("GET", self._path(task) + "/quote"))
 
     def raise_quote(self, task: Task | str, *, total_micro: int | None = None, currency: str | None = None) -> Quote:
         """Raises a task's quote to a total in millionths or, without one, to what the task needs to finish."""
         if (total_micro is None) != (currency is None):
             raise ValueError("give both total_micro and currency, or neither")
         body = {} if total_micro is None else {"to": {"currency": currency, "total_micro": total_micro}}
-        return Quote.parse(self._connection.call("POST", _path(task) + "/raise", json=body))
+        return Quote.parse(self._connection.call("POST", self._path(task) + "/raise", json=body))
 
     def purchase(self, task: Task | str) -> Purchase:
         """Returns a task's amounts, time limit and price. They are estimates until it is placed."""
-        return Purchase.parse(self._connection.call("GET", _path(task) + "/purchase"))
+        return Purchase.parse(self._connection.call("GET", self._path(task) + "/purchase"))
 
     def usage(self, task: Task | str) -> Usage:
         """Returns the cores, memory, disk and chips that a task uses: now, over time, and in sum."""
-        return Usage.parse(self._connection.call("GET", _path(task) + "/usage"))
+        return Usage.parse(self._connection.call("GET", self._path(task) + "/usage"))
 
     def exec(
         self,
@@ -285,19 +340,19 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
     ) -> subprocess.CompletedProcess[bytes]:
         """Runs a command, or a shell script, inside a running task. Returns its exit code and all its output."""
         data = input.encode() if isinstance(input, str) else input
-        return execute(self._connection, _path(task), command, data, rank, timeout)
+        return execute(self._connection, self._path(task), command, data, rank, timeout)
 
     def forward(self, task: Task | str, port: int, *, local_port: int = 0, rank: int = 0) -> Forward:
         """Makes a port of a running task reachable at `127.0.0.1:result.port`, until the result is closed."""
-        return Forward(self._connection, _path(self.get(task)), port, local_port, rank)
+        return Forward(self._connection, self._path(self.get(task)), port, local_port, rank)
 
     def get(self, task: Task | str) -> Task:
         """Returns a task's current status."""
-        return Task.parse(self._connection.call("GET", _path(task)))
+        return Task.parse(self._connection.call("GET", self._path(task)))
 
     def cancel(self, task: Task | str) -> Task:
         """Asks a task to stop, and returns at once."""
-        return Task.parse(self._connection.call("POST", _path(task) + "/cancel", json={}))
+        return Task.parse(self._connection.call("POST", _exact_path(task) + "/cancel", json={}))
 
     def wait(self, task: Task | str, *, timeout: float | None = None, check: bool = True) -> Task:
         """Waits for a task's end, for at most `timeout` seconds. With `check`, raises `TaskFailed` unless it succeeds."""
@@ -350,7 +405,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         `rank` selects one server of a task that has several.
         """
         is_new = isinstance(task, Task) and not task.ended and task.raw.get("runs", 0) <= 1
-        path = _path(self._get_by(task, math.inf) if follow else self.get(task)) + "/logs:merged"
+        path = self._path(self._get_by(task, math.inf) if follow else self.get(task)) + "/logs:merged"
         params = _given(stream=stream, tail=tail, rank=rank)
         if not follow:
             with self._connection.open("GET", path, params=params) as response:
@@ -380,7 +435,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
 
     def artifacts(self, task: Task | str) -> list[Artifact]:
         """Lists an ended task's outputs, once the node has them."""
-        page = self._connection.call_when_ready("GET", _path(task) + "/artifacts", params={"wait": True})
+        page = self._connection.call_when_ready("GET", self._path(task) + "/artifacts", params={"wait": True})
         return [Artifact.parse(item) for item in page["items"]]
 
     def outputs(self, task: Task | str, folder: str | os.PathLike[str]) -> list[Path]:
@@ -397,7 +452,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
 
     def reports(self, task: Task | str) -> list[RunReport]:
         """Returns the reports of the ended runs that have one, oldest first."""
-        return [RunReport.parse(item) for item in self._connection.call("GET", _path(task) + "/reports")["items"]]
+        return [RunReport.parse(item) for item in self._connection.call("GET", self._path(task) + "/reports")["items"]]
 
     def left_behind(self, task: Task | str, folder: str | os.PathLike[str], *, run: int | None = None) -> list[Path]:
         """Like `outputs`, for the files that the provider keeps: those of `run`, or of the last run that left any."""
@@ -406,12 +461,14 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         if not kept:
             return []
         for artifact in kept[-1]:
-            self._connection.call_when_ready("GET", _path(task) + "/reports", params={"fetch": artifact.digest})
+            self._connection.call_when_ready("GET", self._path(task) + "/reports", params={"fetch": artifact.digest})
         return self._save(kept[-1], Path(folder), task)
 
     def checkpoints(self, task: Task | str) -> list[Checkpoint]:
         """Lists the checkpoints that are kept, newest first."""
-        return [Checkpoint.parse(item) for item in self._connection.call("GET", _path(task) + "/checkpoints")["items"]]
+        return [
+            Checkpoint.parse(item) for item in self._connection.call("GET", self._path(task) + "/checkpoints")["items"]
+        ]
 
     def download_checkpoint(
         self, task: Task | str, folder: str | os.PathLike[str], *, checkpoint: Checkpoint | int | str | None = None
@@ -421,12 +478,12 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         If the task has returned no outputs, those of that save are in `.causeway-outputs`.
         """
         params = _given(checkpoint=_selector(checkpoint))
-        path = _path(task) + "/checkpoint"
+        path = self._path(task) + "/checkpoint"
         found = Checkpoint.parse(self._connection.call_when_ready("GET", path, params=params, headers=_STORED_NAMES))
         written = self._save([Artifact("checkpoint", found.digest, found.size_bytes, False, ".")], Path(folder), None)
 
         # This download starts the checkpoint's expiry, so its outputs stay unless the task has returned later ones.
-        if not self._connection.call("GET", _path(task)).get("artifacts"):
+        if not self._connection.call("GET", self._path(task)).get("artifacts"):
             return written
 
         outputs = Path(folder, ".causeway-outputs")
@@ -435,13 +492,13 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
 
     def result_copies(self, task: Task | str) -> Json:
         """Returns which regions store a task's outputs and checkpoint, the bytes copied, and when they expire."""
-        copies: Json = self._connection.call("GET", _path(task) + "/results")
+        copies: Json = self._connection.call("GET", self._path(task) + "/results")
         return copies
 
     def keep_results(self, task: Task | str, duration: timedelta = timedelta(days=30)) -> None:
         """Keeps an ended task's files for `duration` from now, at most a year."""
         params = {"for": f"{int(duration.total_seconds())}s"}
-        self._connection.call("POST", _path(task) + "/results/keep", params=params)
+        self._connection.call("POST", self._path(task) + "/results/keep", params=params)
 
     def delete_results(
         self, task: Task | str, *, inputs: bool = False, dry_run: bool = False, purge: bool = False
@@ -455,7 +512,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         if purge:
             params["purge"] = True
 
-        deleted = self._connection.call("DELETE", _path(task) + "/results", params=params)
+        deleted = self._connection.call("DELETE", _exact_path(task) + "/results", params=params)
         warn_of_unpurged(deleted.get("purge") or {})
         return int(deleted["freed_bytes"])
 
@@ -504,6 +561,9 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         """Yields the open alerts about the project's objects, newest first."""
         return self._items("/v1/project-alerts", state="open")
 
+    def _path(self, task: Task | str) -> str:
+        return task_path(self._connection, task)
+
     def _items(self, path: str, **params: str) -> Iterator[Json]:
         token = None
         while True:
@@ -524,7 +584,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         with suppress(ApiError):
             found += [f"run {report.run}: {text}" for report in self.reports(task) for text in report.warnings]
         with suppress(ApiError):
-            found += filter(None, [self._connection.call("GET", _path(task) + "/checkpoints").get("warning")])
+            found += filter(None, [self._connection.call("GET", self._path(task) + "/checkpoints").get("warning")])
         return found
 
     def _report(self, task: Task, reported: set[str]) -> set[str]:
@@ -573,7 +633,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
 
     def _stored_outputs(self, task: Task | str) -> list[Artifact]:
         """Like `artifacts`, without having the node hash large folders."""
-        path = _path(task) + "/artifacts"
+        path = self._path(task) + "/artifacts"
         page = self._connection.call_when_ready("GET", path, params={"wait": True}, headers=_STORED_NAMES)
         return [Artifact.parse(item) for item in page["items"]]
 
@@ -643,8 +703,9 @@ def _source(document: Document) -> tuple[str, Path]:
     return _read(Path(document)), Path(document).parent
 
 
-def _path(task: Task | str) -> str:
-    return "/v1/tasks/" + quote(task.id if isinstance(task, Task) else task, safe="")
+def _exact_path(task: Task | str) -> str:
+    """For calls that stop or delete. A service's address would select any one of its replicas."""
+    return "/v1/tasks/" + quote(address_text(task), safe="")
 
 
 def _given(**fields: object) -> Json:
