@@ -370,6 +370,7 @@ $(PYTORCH)/bin/torchrun:
 marathon: build $(PYTORCH)/bin/torchrun ## torchrun through 20 disruptions, on workers and on Slurm (needs root; takes hours; docs/internals/trials.md)
 	@scripts/setup.sh test
 	@$(if $(filter workers,$(MARATHON_SITES)),scripts/registry.sh >/dev/null) # the marathon has no network to download it
+	$(MARATHON) --only die --lose-origin
 	for site in $(MARATHON_SITES); do for seed in $(MARATHON_SEEDS); do \
 		$(MARATHON) --site $$site --seed $$seed --program torchrun --pytorch "$(PYTORCH)" $$(test $$site != workers || echo --recovery 60) || exit; \
 	done; done

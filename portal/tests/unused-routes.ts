@@ -16,7 +16,7 @@ export const CLI_ONLY = {
   'Changing the inputs, volumes or environment': ['workspaces/{workspace}/document'],
   "a machine's shell": ['machines/{machine}/stream'],
   'the merged log of all ranks': ['tasks/{id}/logs:merged'],
-  tickets: ['tasks/{id}/ticket'],
+  tickets: ['tasks/{id}/ticket', 'tasks/{id}/logs:encrypted'],
   "a project's own alerts": ['project-alerts', 'project-alerts/{id}'],
   "a service's usage by key": ['services/{service}/usage'],
   'adding platforms and plugins': ['POST adapters', 'adapters/{adapter}/addition'],

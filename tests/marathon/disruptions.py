@@ -74,6 +74,13 @@ class Disruptor:
                 return self.kill(planned.outage_s, origin, self.federation.custodian)
         raise ValueError(planned.kind)
 
+    def lose_origin(self) -> float:
+        """The next run needs the custodians' key and copies. From here on, commands use the task's ticket."""
+        self.task.wait_for_checkpoint(self.progress)
+        host = self.host_of(0)
+        self.federation.origin.kill()
+        return self.interrupt(self.site.die(host))
+
     def host_of(self, rank: int) -> str:
         return self.site.host_of(rank) or self.task.enter(rank, "uname -n")
 

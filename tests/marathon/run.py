@@ -38,6 +38,7 @@ def parse_arguments() -> tuple[argparse.Namespace, type[Site], list[str]]:
     parser.add_argument("--slack", type=float, default=10, help="seconds by which a run's bill may differ")
     parser.add_argument("--recovery", type=float, help="fail if a dead server costs more seconds than this")
     parser.add_argument("--port", type=int, default=27500, help="the first of the nodes' six ports")
+    parser.add_argument("--lose-origin", action="store_true", help="lose the origin for good, and then a server")
     which = parser.add_mutually_exclusive_group()
     which.add_argument("--count", type=int, default=20, help="the number of disruptions")
     which.add_argument("--each", action="store_true", help="each of the site's disruptions once")
@@ -103,11 +104,16 @@ def race(arguments: argparse.Namespace, federation: Federation, site: Site) -> N
         if planned.kind == "die":
             deaths_s.append(seconds)
 
-    task.enter(0, "touch finish")
+    if arguments.lose_origin:
+        print(f"without the origin: training after {disruptor.lose_origin():5.1f} s, in run {disruptor.progress.fence}")
+        task.finish_from_site()
+    else:
+        task.enter(0, "touch finish")
+
     results = task.results()
     steps = results[0]["steps"]
 
-    undisturbed = Task("undisturbed", federation.origin, site, steps)
+    undisturbed = Task("undisturbed", federation.custodian if arguments.lose_origin else federation.origin, site, steps)
     expected = undisturbed.results()
     if [rank["weights"] for rank in results] != [rank["weights"] for rank in expected]:
         raise Failure(f"after {steps} steps, the weights differ from an undisturbed run's")
@@ -116,8 +122,11 @@ def race(arguments: argparse.Namespace, federation: Federation, site: Site) -> N
     compare_outputs(task.earlier_outputs(), undisturbed.earlier_outputs(), site.ranks)
     print("so do the best model and the history of every rank")
 
-    bill.check(federation, task, results[0]["journal"], arguments.slack)
-    print(f"the bill equals the work kept, within {arguments.slack:g} s for each run")
+    if arguments.lose_origin:
+        print("the bill is not checked: a lost origin confirms no receipts")
+    else:
+        bill.check(federation, task, results[0]["journal"], arguments.slack)
+        print(f"the bill equals the work kept, within {arguments.slack:g} s for each run")
 
     if deaths_s:
         print(f"from a server's death to the next step: at most {max(deaths_s):.1f} s")

@@ -108,6 +108,12 @@ class Task:
         command = ["exec", self.id, "--rank", str(rank), "--", "sh", "-c", f"{script} && echo"]
         return wait_for(f"a shell in rank {rank}", lambda: self.origin.run(*command)).strip()
 
+    def finish_from_site(self) -> None:
+        """Only the origin opens a shell in a run, but the servers share this machine's files."""
+        for file in self.site.folder.rglob("last-step-at"):
+            with suppress(FileNotFoundError):
+                file.with_name("finish").touch()
+
     def exit_seconds(self) -> dict[str, float]:
         """By fence, the time from a run's last step to its exit, if it stopped in order."""
         seconds: dict[str, float] = {}

@@ -33,6 +33,7 @@ pub mod ranks;
 pub mod registry;
 #[cfg(target_os = "linux")]
 pub mod remote;
+pub mod sealed;
 #[cfg(target_os = "linux")]
 pub mod shared;
 #[cfg(target_os = "linux")]
@@ -41,6 +42,7 @@ pub mod space;
 pub mod start;
 #[cfg(target_os = "linux")]
 pub mod store;
+pub mod tree;
 #[cfg(target_os = "linux")]
 pub mod volume;
 #[cfg(target_os = "linux")]

@@ -2,8 +2,6 @@
 //! as a run sees it. All calls block. docs/internals/file-store.md describes the whole.
 
 mod cipher;
-mod entry;
-mod manifest;
 mod read_error;
 mod reader;
 #[cfg(test)]
@@ -12,14 +10,13 @@ mod writer;
 
 pub use crate::chunks::Chunk;
 pub use crate::folder::Hasher;
+pub use crate::tree::{Content, Entry, FolderManifest, MANIFEST_BYTES_MAX, decode_chunks, encode_chunks};
 pub use cipher::{ChunkKey, OBJECT_OVERHEAD_BYTES, chunk_buffer};
-pub use entry::{Content, Entry};
-pub use manifest::{FolderManifest, MANIFEST_BYTES_MAX};
 pub use read_error::{ReadError, ReadFault};
 pub use reader::read_archive;
 pub use writer::{Cutter, FolderWriter, cut};
 
-use crate::chunks::ENTRY_BYTES;
+use crate::tree::invalid;
 use cpi::ids::ContentDigest;
 use std::fmt::Debug;
 use std::io;
@@ -95,21 +92,6 @@ pub trait RunStore: ChunkSink + ChunkSource + Send + Debug {
     fn discard(&self, chunks: &[Chunk]);
 }
 
-/// Encodes chunks as the entries of a chunk list.
-pub fn encode_chunks(chunks: &[Chunk]) -> Vec<u8> {
-    chunks.iter().flat_map(|chunk| chunk.to_entry()).collect()
-}
-
-/// Decodes untrusted entries.
-pub fn decode_chunks(bytes: &[u8]) -> io::Result<Vec<Chunk>> {
-    let (entries, rest) = bytes.as_chunks::<ENTRY_BYTES>();
-    let chunks: Vec<Chunk> = entries.iter().map(Chunk::of_entry).collect();
-    if !rest.is_empty() || !chunks.iter().all(Chunk::is_valid) {
-        return Err(invalid("a list of chunks is cut off, or has a chunk that is empty or longer than 4 MiB"));
-    }
-    Ok(chunks)
-}
-
 /// Calls `work` for each item on up to `threads` threads, the caller's included. Stops at the first error.
 pub fn for_each<T: Sync>(items: &[T], threads: usize, work: &(dyn Fn(&T) -> io::Result<()> + Sync)) -> io::Result<()> {
     for_each_index(items.len(), threads, &|index| work(&items[index]))
@@ -138,8 +120,4 @@ fn for_each_index(count: usize, threads: usize, work: &(dyn Fn(usize) -> io::Res
         run();
     });
     failure.into_inner().map_or(Ok(()), Err)
-}
-
-fn invalid(why: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why.into())
 }

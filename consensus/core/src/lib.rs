@@ -9,4 +9,5 @@ pub mod custody;
 mod json;
 pub mod negotiation;
 pub mod operation;
+pub mod privacy;
 pub mod schedule;

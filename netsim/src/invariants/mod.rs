@@ -9,6 +9,7 @@ mod fresh_is_fresh;
 mod holds_end;
 mod no_overcommit;
 mod one_binding;
+mod one_key_slot;
 mod one_owner;
 mod one_result;
 mod queues_bounded;
@@ -159,6 +160,7 @@ impl Default for Invariants {
             all: vec![
                 Box::new(no_overcommit::NoOvercommit::default()),
                 Box::new(one_binding::OneBinding::default()),
+                Box::new(one_key_slot::OneKeySlot::default()),
                 Box::new(one_result::OneResult::default()),
                 Box::new(duplicates_stop::DuplicatesStop::default()),
                 Box::new(acknowledged_kept::AcknowledgedKept::default()),

@@ -248,7 +248,6 @@ impl Placement {
         let table = RunTable::sparing(TaskRecords::new(parts.records.clone()).awaited()?);
         let egress = observer.clone();
         let note_egress = move |run, bytes| egress.iter().for_each(|observer| observer.sent(run, bytes));
-        let logs = LogService::new(table.clone()).noting_egress(note_egress.clone());
         let members = follow_members(&parts);
 
         let (frames, queues) = negotiation::inbox(*me, parts.federation, members.clone());
@@ -300,6 +299,10 @@ impl Placement {
             machine.set_pool_details(plugins.pool_details());
         })?;
         let negotiation = negotiation.scored_by(Scorer::new(&section.scorer, members.clone()));
+        let keys = Arc::clone(negotiation.read_model());
+        let logs = LogService::new(table.clone())
+            .noting_egress(note_egress.clone())
+            .encrypting(move |member, task| keys.key_for(member, task));
         let (operations, _) = operations::start(OperationParts {
             rows: OperationRows::new(parts.records.clone()),
             backends: backends.clone(),

@@ -4,9 +4,9 @@ use cpi::task::Durability;
 use e2e::bench::checkpoint::Part;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
-    access, array, available, billing, checkpoint, etcd, fifty, files, flood, gossip, idle, inventory, lists, memory,
-    million, network, overload, place, plugins, predict, reads, receipts, resolve, standby, thirty, transfers, workers,
-    writes,
+    access, array, available, billing, checkpoint, checkpoint_copy, etcd, fifty, files, flood, gossip, idle, inventory,
+    lists, memory, million, network, overload, place, plugins, predict, reads, receipts, resolve, standby, thirty,
+    transfers, workers, writes,
 };
 use std::process::ExitCode;
 
@@ -32,6 +32,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench dataset [FILES] [KIB] [DISTINCT]  the upload of a dataset, its first run in another region, and cached runs
        bench checkpoint [MIB] [FILES]         saves of four ranks on disk and in S3, compared with restic; needs root
        bench checkpoint-costs|checkpoint-disk|checkpoint-s3 [MIB] [FILES]  one of its three parts
+       bench checkpoint-copy [MIB] [ROUNDS]   a checkpoint's encrypted copy to a custodian, compared with a plain one to the origin
        bench distance [MIB] [RTT_MS]          one input through the lab's relay, compared with loopback
        bench edit [MIB] [RTT_MS]              the same after a small edit, compared with its first transfer
        bench rsync [MIB] [RTT_MS] [LOSS_PER_MILLION]  one input on a long link, compared with rsync over ssh; needs root
@@ -135,6 +136,7 @@ fn main() -> ExitCode {
             Some("checkpoint-costs") => saving(&[Part::ThreeRegions]).await.map(Some),
             Some("checkpoint-disk") => saving(&[Part::Disk]).await.map(Some),
             Some("checkpoint-s3") => saving(&[Part::S3]).await.map(Some),
+            Some("checkpoint-copy") => checkpoint_copy::run(or(1, 1024).max(1), or(2, 5).max(1)).await.map(Some),
             Some("edit") => transfers::edit(or(1, 384), or(2, 117)).await.map(Some),
             Some("distance") => transfers::distance(or(1, 2048), or(2, 117)).await.map(Some),
             Some("rsync") => transfers::rsync(or(1, 1024), or(2, 117), or(3, 0)).await.map(Some),

@@ -1,7 +1,7 @@
 //! Tickets on real nodes: what they open, how they are withdrawn, and the CLI's failover when the origin is down.
 
 use crate::accounts::ownership::{User, WAITS, client_with, download, ends, refusal, text};
-use crate::durability::custody::{freeze, release};
+use crate::durability::custody::{freeze, release, with_key};
 use data_encoding::BASE64URL_NOPAD;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, ended, items, output, shell_task, submit};
 use ed25519_dalek::Signer as _;
@@ -49,7 +49,7 @@ fn at_custodian(ring: &Ring, ticket: &Value, region: &str, credential: &str) -> 
         file
     });
     let target = Target { url: text(&custodian["url"]), key: Some(credential.to_owned().into()), ca_file, node: None };
-    Client::new(target, WAIT_TIMEOUT).unwrap()
+    Client::new(target, WAIT_TIMEOUT).unwrap().with_task_key(ticket["key"].as_str())
 }
 
 /// The ticket with another task, signed by node `at` under its own name.
@@ -143,8 +143,8 @@ async fn a_ticket_opens_one_task_while_its_token_is_valid() {
     let (ticket, limited) = (ticket_of(&ann, &done).await, ticket_of(&val, &done).await);
     assert_eq!(ticket["permissions"], json!(["view", "cancel", "logs", "outputs"]));
     assert_eq!(limited["permissions"], json!(["view", "logs"]));
+    assert!(ticket["key"].is_string() && limited["key"].is_null(), "the key also opens the outputs");
     let (secret, path) = (text(&ticket["ticket"]), format!("/v1/tasks/{done}"));
-    let other_task = ended(&ann, &other, WAIT_TIMEOUT).await.unwrap();
 
     for (at, region) in [(1, "r1"), (2, "r2")] {
         let holder = at_custodian(&ring, &ticket, region, &secret);
@@ -154,11 +154,14 @@ async fn a_ticket_opens_one_task_while_its_token_is_valid() {
         })
         .await;
         assert_eq!(output(&holder, &task, "out").await.unwrap(), b"own");
+        let logs = json!({ "artifacts": task["ended_runs"][0]["logs"] });
         ring.wait_until("the custodian has the log", || async {
-            download(&holder, &format!("{path}/logs")).await.is_ok_and(|log| log == b"log\n")
+            output(&holder, &logs, "stdout").await.is_ok_and(|log| log == b"log\n")
         })
         .await;
-        let operator = ring.client(at).unwrap();
+        assert_eq!(refusal(download(&holder, &format!("{path}/logs")).await).0, 409);
+        let operator = with_key(&ring, at, &other).await;
+        let other_task = ended(&operator, &other, WAIT_TIMEOUT).await.unwrap();
         ring.wait_until("the custodian has the other output", || async {
             output(&operator, &other_task, "out").await.is_ok()
         })
@@ -210,10 +213,10 @@ async fn a_ticket_opens_one_task_while_its_token_is_valid() {
     // A revocation reaches the custodian, and ends the ticket's streams there.
     let path = format!("/v1/tasks/{running}");
     let revoked = at_custodian(&ring, &ticket, "r2", &text(&ticket_of(&val, &running).await["ticket"]));
-    let mut log = revoked.events(&format!("{path}/logs"), vec![], None).await.unwrap();
-    assert_eq!(log.next().await.unwrap().unwrap().kind, "log");
+    let mut events = revoked.events(&format!("{path}/events"), vec![], None).await.unwrap();
+    assert_eq!(events.next().await.unwrap().unwrap().data["kind"], "submitted");
     val.revoke(&admin).await;
-    ends(log).await;
+    ends(events).await;
     let (status, detail) = refusal(revoked.get(&path, vec![]).await);
     assert!(status == 401 && detail.contains("r0 has withdrawn"), "{detail}");
 
@@ -295,6 +298,7 @@ async fn the_cli_fails_over_to_a_custodian_and_keeps_the_token_to_itself() {
     succeeds(&mut cli.without_node(&["status", &id])).await;
     let received = received.lock().unwrap().clone();
     assert!(received.contains(&text(&saved["ticket"])) && !received.contains("cwk_"), "{received}");
+    assert!(!received.contains(&text(&saved["key"])), "{received}");
 
     // A server with another certificate does not get the ticket.
     let other = adapter_host::Authority::open(&cli.folder.join("authority")).unwrap().issue("other", 1).unwrap();

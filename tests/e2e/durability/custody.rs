@@ -2,7 +2,7 @@
 
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, files_below, has, history, holds, input, output, shell_task,
-    submit, timers,
+    submit, task_key, timers,
 };
 use futures::TryStreamExt as _;
 use serde_json::{Value, json};
@@ -41,6 +41,12 @@ async fn kept_task_ending(ring: &Ring, script: &str) -> (String, Vec<usize>) {
     (id, custodians)
 }
 
+/// A client of node `at` that decrypts the task as the holder of its ticket does. The origin must be up.
+pub(crate) async fn with_key(ring: &Ring, at: usize, id: &str) -> node_cli::Client {
+    let key = task_key(&ring.client(0).expect("runs"), id).await.expect("the origin issues a ticket");
+    ring.client(at).expect("runs").with_task_key(Some(&key))
+}
+
 /// Freezes or resumes a node's process, to simulate a partition.
 pub(crate) fn freeze(ring: &Ring, at: usize, on: bool) {
     use nix::sys::signal::{Signal, kill};
@@ -48,8 +54,16 @@ pub(crate) fn freeze(ring: &Ring, at: usize, on: bool) {
     kill(pid, if on { Signal::SIGSTOP } else { Signal::SIGCONT }).expect("the node's process can be signalled");
 }
 
+/// Compares the origin's view of a task's first output with a custodian's, which has its encrypted name.
+async fn assert_same_result(ring: &Ring, at_origin: &Value, at_custodian: &Value) {
+    let key = task_key(&ring.client(0).expect("runs"), at_origin["id"].as_str().expect("an id")).await.expect("a key");
+    let key = adapter_files::sealed::SealKey::from_text(&key).expect("a valid key");
+    let digest = at_origin["artifacts"][0]["digest"].as_str().expect("an output").parse().expect("a digest");
+    assert_eq!(at_custodian["artifacts"][0]["digest"], key.encrypted_name(&digest).to_string(), "one result");
+}
+
 /// Whether a custodian other than the origin manages the task.
-fn is_adopted(task: &Value) -> bool {
+pub(super) fn is_adopted(task: &Value) -> bool {
     task["holder"].as_str().is_some_and(|holder| holder != "r0")
 }
 
@@ -75,12 +89,12 @@ pub(crate) fn release(ring: &Ring, at: usize) {
 async fn a_task_outlives_its_origin_and_its_disk() {
     let mut ring = Ring::start(options()).await.expect("starts");
     let (id, custodians) = kept_task(&ring).await;
+    let clients = [with_key(&ring, custodians[1], &id).await, with_key(&ring, custodians[2], &id).await];
     ring.nodes[0].kill().expect("dies");
     let folder = ring.nodes[0].data_dir.clone();
     std::fs::rename(&folder, folder.with_extension("gone")).expect("the data folder can be moved away");
 
     let path = format!("/v1/tasks/{id}");
-    let clients = [ring.client(custodians[1]).expect("runs"), ring.client(custodians[2]).expect("runs")];
     ring.wait_for(custodians[1], &path, is_adopted).await;
     release(&ring, 1);
     let mut digests = Vec::new();
@@ -121,17 +135,17 @@ async fn a_returning_origin_recovers_its_task_with_one_result() {
 async fn a_partitioned_origin_does_not_produce_a_second_result() {
     let ring = Ring::start(options()).await.expect("starts");
     let (id, custodians) = kept_task(&ring).await;
+    let other = with_key(&ring, custodians[1], &id).await;
     freeze(&ring, 0, true);
     ring.wait_for(custodians[1], &format!("/v1/tasks/{id}"), is_adopted).await;
     release(&ring, 1);
-    let other = ring.client(custodians[1]).expect("runs");
     let there = ended(&other, &id, WAIT_TIMEOUT).await.expect("ends without its origin");
     assert_eq!((&there["state"], &there["runs"]), (&json!("succeeded"), &json!(1)), "{there}");
     freeze(&ring, 0, false);
     let client = ring.client(0).expect("runs");
     let here = ended(&client, &id, WAIT_TIMEOUT).await.expect("its origin learns of the end");
     assert_eq!((&here["state"], &here["runs"]), (&json!("succeeded"), &json!(1)), "{here}");
-    assert_eq!(here["artifacts"][0]["digest"], there["artifacts"][0]["digest"], "one result");
+    assert_same_result(&ring, &here, &there).await;
     let events = history(&client, &id).await.expect("a history");
     assert_eq!(events.iter().filter(|event| event.starts_with("ended ")).count(), 1, "{events:?}");
 }
@@ -178,7 +192,7 @@ async fn a_partitioned_custodian_catches_up_and_local_tasks_are_not_replicated()
     assert_eq!(done["state"], "succeeded", "{done}");
     freeze(&ring, away, false);
     let late = ended(&ring.client(away).expect("runs"), &id, WAIT_TIMEOUT).await.expect("it catches up");
-    assert_eq!(late["artifacts"][0]["digest"], done["artifacts"][0]["digest"]);
+    assert_same_result(&ring, &done, &late).await;
     assert_eq!(late["holder"], "r0", "an ended task is not adopted");
 
     let mut document = shell_task("alone", "printf x > out", &["r1"]);
@@ -206,7 +220,9 @@ async fn inputs_and_results_are_not_on_any_disk_in_plaintext_after_the_task_ends
     let custodians = task["custodians"].as_array().expect("a list");
     let other = custodians.iter().filter_map(Value::as_str).find(|name| !["r0", "r1"].contains(name)).expect("a third");
     let other = ring.nodes.iter().position(|node| node.region == other).expect("the region is in this ring");
-    let keeper = ring.client(other).expect("runs");
+    let id = task["id"].as_str().expect("an id");
+    let keeper = with_key(&ring, other, id).await;
+    let done = ended(&keeper, id, WAIT_TIMEOUT).await.expect("ends");
     ring.wait_until("the output reaches the other custodian", || async { output(&keeper, &done, "out").await.is_ok() })
         .await;
 
@@ -235,10 +251,10 @@ async fn a_waiting_task_runs_from_the_copy_of_its_input_when_its_origin_is_lost(
     let provider = ring.nodes[1].data_dir.clone();
     let pool = |verb| assert!(causeway(&provider, &["pool", verb, "main"]).expect("runs").status.success());
     pool("cordon");
-    let (origin, keeper) = (ring.client(0).expect("runs"), ring.client(1).expect("runs"));
+    let origin = ring.client(0).expect("runs");
     let mut document = shell_task("copied", "cat in in > out", &["r1"]);
     document["inputs"] = json!([input(&origin, "in", b"42").await.expect("is taken")]);
-    // A custodian that already has the content confirms it without fetching.
+    // A custodian that already has the plain content still needs the encrypted copy.
     input(&ring.client(2).expect("runs"), "in", b"42").await.expect("is taken");
     freeze(&ring, 2, true);
     let task = submit(&origin, &document, "copied").await.expect("is accepted");
@@ -251,6 +267,7 @@ async fn a_waiting_task_runs_from_the_copy_of_its_input_when_its_origin_is_lost(
         ring.wait_for(at, &path, |task| task["inputs_kept"] == "copied" && task["state"] == "pending").await;
     }
 
+    let keeper = with_key(&ring, 1, id).await;
     ring.nodes[0].kill().expect("dies");
     pool("uncordon");
     let done = ended(&keeper, id, WAIT_TIMEOUT).await.expect("ends");
@@ -274,9 +291,9 @@ async fn large_inputs_reach_one_custodian_and_a_run_starts_from_them_without_the
     let id = task["id"].as_str().expect("it has an id");
     ring.wait_for(0, &format!("/v1/tasks/{id}"), has("/inputs_kept", "copied")).await;
 
+    let keeper = with_key(&ring, 1, id).await;
     ring.nodes[0].kill().expect("dies");
     pool("uncordon");
-    let keeper = ring.client(1).expect("runs");
     let done = ended(&keeper, id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}\n{:?}", history(&keeper, id).await);
     ring.wait_until("the output reaches this node", || async { output(&keeper, &done, "out").await.is_ok() }).await;
@@ -329,7 +346,8 @@ async fn an_origin_that_missed_the_end_serves_all_results() {
     assert_eq!(events.iter().filter(|event| event.starts_with("ended ")).count(), 1, "{events:?}");
     for at in &custodians {
         let log = causeway(&ring.nodes[*at].data_dir, &["task", "logs", "-f", &id]).expect("runs");
-        assert_eq!(log.stdout, b"last words\n", "r{at}: {log:?}");
+        let expected = if *at == 0 { "last words\n" } else { "" };
+        assert_eq!((log.status.success(), &log.stdout[..]), (*at == 0, expected.as_bytes()), "r{at}: {log:?}");
     }
     let (_, pieces) = other.bytes("/metrics", vec![]).await.expect("answers");
     let metrics = String::from_utf8(pieces.try_collect::<Vec<_>>().await.expect("arrives").concat()).expect("text");

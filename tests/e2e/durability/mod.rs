@@ -10,6 +10,7 @@ mod drill;
 mod flaws;
 mod only_copies;
 mod outages;
+mod privacy;
 mod recovery;
 mod sealed_inputs;
 mod standby;

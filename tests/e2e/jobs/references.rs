@@ -66,8 +66,16 @@ pub(super) async fn a_version_is_explained_and_made_again_from_its_recipe(ring: 
         "name: making\nworkdir: .\nrun: sh make.sh\ninputs: [data:words]\noutputs: [{ path: made, to: 'data:made' }]";
     write("first.yaml", first);
     write("second.yaml", second);
+    let git = |line: &str| {
+        let mut git = std::process::Command::new("git");
+        git.args(["-c", "user.name=test", "-c", "user.email=test@example.org"]).args(line.split(' '));
+        assert!(git.current_dir(folder.path()).output().unwrap().status.success(), "git {line}");
+    };
+    ["init", "add .", "commit -m first"].into_iter().for_each(git);
+
     cli(0, "task run first.yaml --env WORD=old --wait");
     cli(0, "task run second.yaml --wait");
+    cli(0, "show data:made");
     cli(0, "task run first.yaml --env WORD=new --wait");
     write("make.sh", "exit 1");
 
@@ -83,6 +91,11 @@ pub(super) async fn a_version_is_explained_and_made_again_from_its_recipe(ring: 
 
     cli(0, "run --from data:made@1 --latest --name newer --output again");
     assert_eq!(cli(0, "get task:newer/made -").0, "new\n");
+
+    let client = ring.client(0).unwrap();
+    let commit = get(&client, "making/row").await["git_commit"].clone();
+    assert!(commit.is_string());
+    assert_eq!(get(&client, "newer/row").await["git_commit"], commit);
 
     cli(0, "data delete words@1 --yes");
     assert!(cli(3, "run --from data:made@1").1.contains("data:words@1"));

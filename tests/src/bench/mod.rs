@@ -7,6 +7,7 @@ pub mod array;
 pub mod available;
 pub mod billing;
 pub mod checkpoint;
+pub mod checkpoint_copy;
 pub mod cities;
 pub mod etcd;
 pub mod fifty;

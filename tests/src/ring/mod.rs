@@ -18,7 +18,7 @@ pub use self::options::{RingOptions, enterprise, identifier, identifier_of};
 pub(crate) use self::programs::with_descendants;
 pub use self::programs::{binary, causeway, command, kill_runs_below, processes_below};
 pub use self::sharing::run_cases;
-pub use self::tasks::{ended, history, input, output, shell_task, submit};
+pub use self::tasks::{ended, history, input, output, shell_task, submit, task_key};
 pub use self::wait::{WAIT_TIMEOUT, Wait, contains, has, poll_promptly, until};
 
 use self::options::{MeshPlace, config_text, detours};

@@ -85,8 +85,22 @@ pub async fn output(client: &Client, task: &Value, path: &str) -> anyhow::Result
     let artifact = artifacts.iter().find(|artifact| artifact["path"] == path);
     let digest = artifact.and_then(|artifact| artifact["digest"].as_str());
     let digest = digest.with_context(|| format!("no output {path} in {task}"))?;
+
+    let name = digest.parse()?;
+    if adapter_files::sealed::is_encrypted_name(&name) {
+        let mut content = Vec::new();
+        client.bundle(name, &std::env::temp_dir(), &|_| ()).await?.write_to(&mut content)?;
+        return Ok(content);
+    }
+
     let (_, pieces) =
         client.bytes(&format!("/v1/artifacts/{digest}"), vec![]).await.map_err(|error| anyhow!("{error}"))?;
     let pieces: Vec<bytes::Bytes> = pieces.try_collect().await.map_err(|error| anyhow!("{error}"))?;
     Ok(pieces.concat())
+}
+
+/// The key with which a ticket's holder decrypts what custodians have of a task. `client` calls the task's origin.
+pub async fn task_key(client: &Client, id: &str) -> anyhow::Result<String> {
+    let ticket = client.post(&format!("/v1/tasks/{id}/ticket"), json!({})).await?;
+    Ok(ticket["key"].as_str().context("the ticket has no key")?.to_owned())
 }

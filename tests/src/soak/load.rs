@@ -173,26 +173,30 @@ impl Load {
             let task = load.clients[at].call(reqwest::Method::POST, "/v1/tasks", extra).await?;
             let id = task["id"].as_str().context("the task has no id")?.to_owned();
             load.acknowledged().tasks.insert(id.clone(), Task { origin: at, name: name.clone(), result: None });
-            Ok((at, id, task["ticket"]["ticket"].as_str().context("the task has no ticket")?.to_owned()))
+            let part = |name: &str| task["ticket"][name].as_str().map(str::to_owned).context("the task has no ticket");
+            Ok((at, id, part("ticket")?, part("key")?))
         };
-        let Some((origin, id, ticket)) = self.calls.call("submit", first, submit).await else { return };
-        let (id, ticket) = (&id, &ticket);
-        let client_of =
-            |at: usize| if at == origin { Ok(load.clients[at].clone()) } else { load.endpoints.client(at, ticket) };
+        let Some((origin, id, ticket, key)) = self.calls.call("submit", first, submit).await else { return };
+        let id = &id;
+        let client_of = &|at: usize| match at == origin {
+            true => anyhow::Ok(load.clients[at].clone()),
+            false => Ok(load.endpoints.client(at, &ticket)?.with_task_key(Some(&key))),
+        };
 
         let status = |at: usize| async move { Ok(client_of(at)?.get(&format!("/v1/tasks/{id}"), vec![]).await?) };
         let mut pause = POLL_INTERVAL;
-        let task = loop {
+        loop {
             sleep(pause).await;
             pause = (pause * 2).min(POLL_INTERVAL_MAX);
             match self.calls.call("status", origin, status).await {
-                Some(task) if has_ended(&task) => break task,
+                Some(task) if has_ended(&task) => break,
                 _ if self.stopping.load(Ordering::Relaxed) => return,
                 _ => {}
             }
-        };
-        let task = &task;
-        let download = |at: usize| async move { output(&client_of(at)?, task, "out").await };
+        }
+
+        // A custodian knows a file by another name than the origin does.
+        let download = |at: usize| async move { output(&client_of(at)?, &status(at).await?, "out").await };
         if let Some(bytes) = self.calls.call("result", origin, download).await {
             let result = Some(String::from_utf8_lossy(&bytes).into_owned());
             self.acknowledged().tasks.insert(id.clone(), Task { origin, name: name.clone(), result });

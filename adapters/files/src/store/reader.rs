@@ -1,8 +1,8 @@
 //! Generates a folder's tar stream from its manifest, while threads fetch the chunks that come next.
 
-use super::entry::BLOCK_BYTES;
 use super::{ChunkSource, Content, Entry, FolderManifest, invalid};
 use crate::chunks::Chunk;
+use crate::tree::entry::BLOCK_BYTES;
 use std::collections::VecDeque;
 use std::io::{self, Cursor, Read};
 use std::sync::mpsc::{Receiver, sync_channel};

@@ -1,9 +1,9 @@
 //! Cuts files into chunks, and builds a folder's manifest. Chunks are hashed and stored in parallel batches.
 
-use super::entry::{INHERITED, WRITER};
 use super::{ChunkSink, Content, Entry, FolderManifest, for_each, invalid};
 use crate::archive::{Attributes, HeaderLimit};
 use crate::chunks::{AVERAGE_BYTES, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, Chunk};
+use crate::tree::entry::{INHERITED, WRITER};
 use fastcdc::v2020::FastCDC;
 use std::collections::VecDeque;
 use std::io::{self, Read};

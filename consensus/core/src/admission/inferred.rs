@@ -9,6 +9,7 @@ use super::{Admission, RunKind, RunProfile, TaskKind, TaskNeeds, TaskOwner};
 use crate::negotiation::recovery::UNVERIFIED_OWNER;
 use crate::negotiation::volumes::host_key;
 use crate::negotiation::{Need, RunTime, read_document};
+use crate::privacy::Privacy;
 use cpi::task::job::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, EnvironmentStage, JobFeatures};
 use cpi::task::{Durability, TaskDocument};
 
@@ -88,8 +89,11 @@ impl Evidence<'_> {
         // A task that was recovered from its lease keeps the pseudonym that its provider knows.
         let guest = self.profile.and_then(|profile| profile.guest);
         let job = self.profile.and_then(|profile| profile.job);
+        let is_private = self.profile.is_some_and(|profile| profile.is_outline);
+        let privacy = if is_private { Privacy::Private } else { Privacy::Readable };
 
-        Admission { kind, job, owner: TaskOwner::of_principal(self.principal), guest, needs, ..Admission::default() }
+        let owner = TaskOwner::of_principal(self.principal);
+        Admission { kind, job, owner, guest, needs, privacy, ..Admission::default() }
     }
 
     /// A task that was recovered from its lease has lost its key, but may have the lease's profile.

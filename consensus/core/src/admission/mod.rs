@@ -16,6 +16,7 @@ mod profile;
 mod quote;
 
 use crate::json::is_default;
+use crate::privacy::Privacy;
 pub use consensus_base::release::Release;
 use cpi::ids::TaskId;
 use cpi::task::job::JobId;
@@ -110,4 +111,6 @@ pub struct Admission {
     pub quote: Option<Quote>,
     /// The oldest release that may run it or be its custodian.
     pub min_release: Release,
+    #[serde(skip_serializing_if = "is_default")]
+    pub privacy: Privacy,
 }

@@ -68,6 +68,9 @@ pub struct RunProfile {
     /// Whether that timeout applies only once the run itself has saved, because the quote pays for no further restart.
     #[serde(skip_serializing_if = "is_default")]
     pub must_save_first: bool,
+    /// Whether the document is an outline. The provider gets the whole one once it is bound, and then checks the features.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_outline: bool,
 }
 
 impl From<&Admission> for RunProfile {
@@ -79,6 +82,7 @@ impl From<&Admission> for RunProfile {
             job: admission.job,
             stall_timeout_ms: 0,
             must_save_first: false,
+            is_outline: admission.privacy.is_outline(),
         }
     }
 }

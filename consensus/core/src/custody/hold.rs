@@ -349,13 +349,17 @@ impl Custodian {
             if !ready || record.custodians.len() < CUSTODIANS || !record.custodians.iter().any(|m| lost.contains(m)) {
                 continue;
             }
-            let left = record.custodians.iter().filter(|m| !lost.contains(m)).copied().collect();
+            let left: Vec<_> = record.custodians.iter().filter(|m| !lost.contains(m)).copied().collect();
             let mut avoid = excluded.get(&record.origin).unwrap_or(&lost).clone();
             avoid.extend(older_than(&self.releases, task.admission.min_release));
             let residency = task.admission.restrictions.custody_residency.as_ref().unwrap_or(&task.need.residency);
-            let Some(set) = ring::complete(record.origin, left, &avoid, residency, &self.members) else {
-                continue;
-            };
+
+            // A member that cannot hold the vacant share of the key still keeps the record safe.
+            let complete =
+                |avoid: &[MemberId]| ring::complete(record.origin, left.clone(), avoid, residency, &self.members);
+            let preferred = complete(&[record.with_taken_slots(&left), avoid.clone()].concat());
+            let Some(set) = preferred.or_else(|| complete(&avoid)) else { continue };
+
             holding.reseating = true;
             let former = Some(record.custodians.clone());
             changes.push((*id, record.origin, set, former));

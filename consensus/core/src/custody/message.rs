@@ -6,6 +6,7 @@
 use super::record::CustodyRecord;
 use crate::json;
 use crate::negotiation::{CURRENCY_BYTES_MAX, Canceller, DOCUMENT_BYTES_MAX, TaskEvent, TaskRecord};
+use crate::privacy::TEXT_BYTES_MAX;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -22,6 +23,8 @@ const ALLOWED_MAX: usize = 1024;
 const FACTS_BYTES_MAX: usize = 224 << 10;
 /// Maximum size of a task's admission record, in bytes of JSON.
 const ADMISSION_BYTES_MAX: usize = 64 << 10;
+/// The same with the encrypted document and the keys of its inputs.
+const OUTLINE_ADMISSION_BYTES_MAX: usize = 512 << 10;
 
 /// A custody message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,7 +139,7 @@ pub struct Write {
     pub boot: u64,
     /// The state.
     pub record: CustodyRecord,
-    /// The task as submitted, sent until the custodian has it. Contains the whole document, including the environment.
+    /// The task as submitted, sent until the custodian has it.
     pub task: Option<TaskRecord>,
     /// History that the custodian may not have.
     pub events: Vec<TaskEvent>,
@@ -195,9 +198,15 @@ pub(crate) fn is_bounded(record: &CustodyRecord) -> bool {
 }
 
 pub(crate) fn is_task_bounded(task: &TaskRecord) -> bool {
-    task.document.len() <= DOCUMENT_BYTES_MAX
+    // The encrypted paths of an outline's outputs are longer than the paths.
+    let (document_bytes_max, admission_bytes_max) = match task.admission.privacy.is_outline() {
+        true => (2 * DOCUMENT_BYTES_MAX, OUTLINE_ADMISSION_BYTES_MAX),
+        false => (DOCUMENT_BYTES_MAX, ADMISSION_BYTES_MAX),
+    };
+
+    task.document.len() <= document_bytes_max
         && task.need.is_bounded()
-        && json::fits(&task.admission, ADMISSION_BYTES_MAX)
+        && json::fits(&task.admission, admission_bytes_max)
         && task.principal.len() <= NAME_BYTES_MAX
         && task.idempotency_key.as_ref().is_none_or(|key| key.len() <= NAME_BYTES_MAX)
 }
@@ -256,10 +265,7 @@ impl Message {
                     && write.record.is_seated(from)
                     && write.task.as_ref().is_none_or(|t| t.task == id && is_task_bounded(t))
                     && write.events.len() <= EVENTS_MAX
-                    && write
-                        .events
-                        .iter()
-                        .all(|e| e.task == id && e.detail.chars().count() <= crate::negotiation::DETAIL_CHARS_MAX)
+                    && write.events.iter().all(|e| e.task == id && e.detail.len() <= TEXT_BYTES_MAX)
             }
             Self::Claim(claim) => {
                 let id = claim.record.task;

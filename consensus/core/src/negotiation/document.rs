@@ -5,6 +5,9 @@ use cpi::task::job::{Amount, TaskDocument};
 use cpi::task::{Resources, TaskSpec};
 use serde_json::{Map, Value};
 
+/// Names the hosts that a platform should not use for a run, separated by commas.
+pub(crate) const AVOID_HOSTS_VARIABLE: &str = "CAUSEWAY_AVOID_HOSTS";
+
 /// Parses a stored or received task document.
 ///
 /// # Errors

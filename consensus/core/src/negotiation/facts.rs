@@ -18,6 +18,7 @@ use super::recovery::LeasePlacement;
 use super::spot::{SpotHistory, SpotTerms};
 use crate::admission::RunProfile;
 use crate::json::is_default;
+use crate::privacy::KeySlots;
 use consensus_base::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::ReasonCode;
@@ -88,6 +89,9 @@ pub struct TaskFacts {
     /// Its last run that ended with a cause, and that cause.
     #[serde(skip_serializing_if = "is_default")]
     pub ended_cause: Option<(Fence, Cause)>,
+    /// Who has held which share of its key, once a custodian has been replaced.
+    #[serde(skip_serializing_if = "is_default")]
+    pub key_slots: KeySlots,
 }
 
 impl TaskFacts {

@@ -11,7 +11,6 @@ use super::charging::ChargingTerms;
 use super::contents::CONTENTS_MAX;
 use super::continuation::KeptServers;
 use super::counter::{Counter, ROUNDS_MAX};
-use super::event::DETAIL_CHARS_MAX;
 use super::features::AskDetails;
 use super::need::{ChipNeed, DOCUMENT_BYTES_MAX, Need, VARIANTS_MAX};
 use super::outcome::RunOutcome;
@@ -20,6 +19,7 @@ use super::spot::SpotTerms;
 use super::target::Target;
 use crate::admission::{Release, RunProfile};
 use crate::json::{self, is_default};
+use crate::privacy::TEXT_BYTES_MAX;
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, OfferId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -329,7 +329,7 @@ const CUSTODIANS_MAX: usize = 8;
 /// Maximum size of an ask's details, a profile or a placement, in bytes of JSON.
 const DETAILS_BYTES_MAX: usize = 64 << 10;
 /// Maximum size of an outcome in bytes of JSON, so that a custody frame can carry it together with its task.
-const OUTCOME_BYTES_MAX: usize = 384 << 10;
+const OUTCOME_BYTES_MAX: usize = 640 << 10;
 
 impl Target {
     fn is_bounded(&self) -> bool {
@@ -420,7 +420,7 @@ impl Message {
     /// Whether the message is within the size limits for peer input.
     pub fn is_bounded(&self) -> bool {
         let text = |text: &str| text.len() <= NAME_BYTES_MAX;
-        let reason = |reason: &Reason| reason.detail.len() <= 4 * Reason::DETAIL_CHARS_MAX;
+        let reason = |reason: &Reason| reason.detail.len() <= TEXT_BYTES_MAX;
         match self {
             Self::Ask(m) => {
                 m.need.is_bounded()
@@ -469,7 +469,7 @@ impl Message {
             Self::Renewed(m) => m.superseded.len() + m.unanswered.len() + m.funded.len() <= RENEW_ITEMS_MAX,
             Self::Seek(_, contents) => contents.len() <= CONTENTS_MAX,
             Self::Has(_, contents) => contents.len() <= CONTENTS_MAX,
-            Self::Progress(_, Progress::Activity { text, .. }) => text.len() <= 4 * DETAIL_CHARS_MAX,
+            Self::Progress(_, Progress::Activity { text, .. }) => text.len() <= TEXT_BYTES_MAX,
             Self::Release(_) | Self::Bound(_) | Self::Cancel(_) | Self::Progress(..) | Self::EndAck(_) => true,
         }
     }

@@ -108,6 +108,7 @@ pub use credit::{CREDIT_NEWCOMER, CreditPolicy, CreditScores, CreditTerm};
 pub use decision::{Answer, Clause, Decision, Ranked, Refused, Terms};
 pub use digest::{ClassDigest, Digest, PoolDigest};
 pub use directory::Directory;
+pub(crate) use document::AVOID_HOSTS_VARIABLE;
 pub use document::{input_bytes, read_document};
 pub use event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent, TaskState};
 pub use external::{External, Pin, Scores};

@@ -1,5 +1,6 @@
 //! The outcome of a run, as sent between nodes and stored.
 
+use crate::privacy::TEXT_BYTES_MAX;
 use consensus_base::time::Timestamp;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::Reason;
@@ -7,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of files in one outcome.
 pub const FILES_MAX: usize = 1024;
+/// Maximum length of a path of 4096 bytes, once it is encrypted.
+const PATH_BYTES_MAX: usize = 5600;
 
 /// How a run ended, as reported by its provider.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -78,8 +81,8 @@ impl RunOutcome {
     pub fn is_bounded(&self) -> bool {
         let files = self.outputs.iter().chain(&self.logs);
         self.outputs.len() + self.logs.len() <= FILES_MAX
-            && files.into_iter().all(|f| f.path.len() <= 4096)
-            && self.reason.as_ref().is_none_or(|r| r.detail.len() <= 4 * Reason::DETAIL_CHARS_MAX)
+            && files.into_iter().all(|f| f.path.len() <= PATH_BYTES_MAX)
+            && self.reason.as_ref().is_none_or(|r| r.detail.len() <= TEXT_BYTES_MAX)
     }
 
     /// Whether the origin has files to fetch.

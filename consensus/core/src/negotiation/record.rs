@@ -202,6 +202,8 @@ pub struct RunGrant {
     pub quantity: Quantity,
     /// The document as JSON text.
     pub document: Bytes,
+    /// Whether that is only an outline.
+    pub is_outline: bool,
     /// The job that the task continues.
     pub job: Option<JobId>,
     /// Time to live of the lease.
@@ -221,6 +223,7 @@ impl LeaseRecord {
             target: self.target.clone(),
             quantity: self.each(),
             document: self.document.clone(),
+            is_outline: self.facts.profile.is_outline,
             job: self.facts.profile.job,
             lease_ttl_ms,
             freeze_on_lapse: !self.finish_on_partition,

@@ -433,6 +433,10 @@ tables! {
     WAITING_GANGS = 0x82, Omitted(AtPeers);
     /// The offers, acceptances and outcomes of bound runs, as their providers signed them.
     SIGNED_STATEMENTS = 0x81, Omitted(History);
+    /// A custodian's shares of tasks' keys, and the keys and documents of the tasks that this provider runs.
+    TASK_CIPHER_KEYS = 0x83, Omitted(AtPeers);
+    /// The secret from which the keys of this region's tasks derive.
+    TASK_SECRET = 0xa4;
     /// The key of this region's pseudonyms, and the user behind each.
     PSEUDONYMS = 0xa1;
     /// Limits and weights of projects and partner regions.

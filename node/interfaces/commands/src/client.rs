@@ -1,6 +1,7 @@
 //! The CLI's HTTP client for one node: authentication, problem responses as errors, event streams, uploads and
 //! downloads.
 
+mod encrypted;
 mod takeover;
 
 use crate::exit::CliError;
@@ -10,6 +11,7 @@ use crate::own_certificate::trust_only;
 use crate::rate_limit::retrying;
 use crate::reply::Reply;
 use adapter_files::chunks::Chunk;
+use adapter_files::sealed::SealKey;
 use cpi::ids::ContentDigest;
 use eventsource_stream::{EventStreamError, Eventsource as _};
 use futures::future::BoxFuture;
@@ -18,6 +20,7 @@ use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use node_api::backups::{ESCROW_HEADER, EscrowState};
 use node_api::page::{LIMIT_DEFAULT, LIMIT_MAX, Page};
 use node_api::problem::Problem;
+use node_api::tasks::ticket::TicketView;
 use reqwest::{Method, Request, RequestBuilder, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -48,6 +51,8 @@ pub struct Client {
     project: Option<String>,
     proxied: Option<Arc<ProxiedClient>>,
     nodes: Arc<Nodes>,
+    /// Decrypts what a custodian returns.
+    task_key: Option<SealKey>,
 }
 
 /// Connects through the environment's proxy.
@@ -157,6 +162,7 @@ impl Client {
             timeout,
             project: None,
             proxied,
+            task_key: None,
         })
     }
 
@@ -170,7 +176,7 @@ impl Client {
     /// the system's authorities. Fails like an unreachable node, so that the next custodian is tried.
     pub(crate) fn with_ticket(
         url: &str,
-        ticket: &str,
+        ticket: &TicketView,
         certificate: Option<&str>,
         timeout: Duration,
     ) -> Result<Self, CliError> {
@@ -192,9 +198,10 @@ impl Client {
         let http = build(None)?;
         let proxied = ProxiedClient::for_node(url, &build)?;
 
-        let key = Some(Zeroizing::new(ticket.to_owned()));
+        let key = Some(Zeroizing::new(ticket.ticket.clone()));
         let base = url.trim_end_matches('/').to_owned();
-        Ok(Self { http, base, key, timeout, project: None, proxied, nodes: Arc::default() })
+        let client = Self { http, base, key, timeout, project: None, proxied, nodes: Arc::default(), task_key: None };
+        Ok(client.with_task_key(ticket.key.as_deref()))
     }
 
     /// The node's base URL.
@@ -299,8 +306,9 @@ impl Client {
         if bytes.is_empty() {
             return Ok((Value::Null, headers));
         }
-        let value = serde_json::from_slice(&bytes)
+        let mut value = serde_json::from_slice(&bytes)
             .map_err(|error| anyhow::anyhow!("{} sent a response that is not JSON: {error}", self.base))?;
+        encrypted::reveal(&mut value, self.task_key.as_ref());
         Ok((value, headers))
     }
 
@@ -431,12 +439,13 @@ impl Client {
         let extra = Extra { query, headers, body: None };
         let response = self.send(self.request(Method::GET, path, &extra)).await?;
         let base = self.base.clone();
+        let task_key = self.task_key.clone();
         let events = self.body_of(response).eventsource().map(move |event| match event {
-            Ok(event) => Ok(StreamEvent {
-                data: serde_json::from_str(&event.data).unwrap_or(Value::String(event.data)),
-                id: event.id,
-                kind: event.event,
-            }),
+            Ok(event) => {
+                let mut data = serde_json::from_str(&event.data).unwrap_or(Value::String(event.data));
+                encrypted::reveal(&mut data, task_key.as_ref());
+                Ok(StreamEvent { data, id: event.id, kind: event.event })
+            }
             Err(EventStreamError::Transport(CliError::Connect { addr, cause })) => {
                 Err(CliError::Connect { addr, cause: format!("the stream was interrupted: {cause}") })
             }

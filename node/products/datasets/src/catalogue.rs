@@ -360,7 +360,9 @@ impl Datasets {
     pub(crate) async fn open_for(&self, from: MemberId, open: Open) -> Result<Opened, Reason> {
         let refused = |why: &str| Ok(Opened::Refused(why.to_owned()));
         let read_model = self.parts.negotiation.read_model();
-        let takes_part = read_model.takes_part(from, open.task) && read_model.takes_part(open.origin, open.task);
+        let takes_part = read_model.may_read(from, open.task)
+            && read_model.takes_part(from, open.task)
+            && read_model.takes_part(open.origin, open.task);
         let found = self.tasks()?.task_with_document(open.task).map_err(failed)?;
         let Some((task, spec)) = found.filter(|(task, _)| takes_part && task.custody.origin == self.me) else {
             // This node's record may be behind.
@@ -505,6 +507,10 @@ impl DatasetCatalogue for Datasets {
         (pinned.residency, pinned.classifications) = (version.residency, version.classifications);
         pinned.pools = version.pools;
         Ok(Some((number, pinned)))
+    }
+
+    async fn settle_outputs(&self) -> Result<(), Reason> {
+        self.settle().await.map(drop)
     }
 
     async fn add_result(&self, project: &str, dataset: &DatasetRef, folder: ResultFolder) -> Result<(), Reason> {

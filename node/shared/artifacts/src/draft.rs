@@ -17,7 +17,10 @@ pub struct Stored {
 impl ArtifactStore {
     /// Stores `bytes` as one file. Fails if `expected` is given and the content digest differs. Blocking.
     pub(super) fn put_whole(&self, bytes: &[u8], expected: Option<ContentDigest>) -> Result<Stored, PutError> {
-        let Chunk { digest, size_bytes } = Chunk::of(bytes);
+        // Only a key can verify a bundle.
+        let name = expected.filter(adapter_files::sealed::is_encrypted_name);
+        let Chunk { digest, size_bytes } =
+            name.map_or_else(|| Chunk::of(bytes), |name| Chunk::new(name, bytes.len() as u64));
         if let Some(expected) = expected.filter(|expected| *expected != digest) {
             return Err(PutError::Mismatch { found: digest, expected });
         }

@@ -22,6 +22,7 @@
 //! member is a known holder: it sent the content before, its run produced it, or it proves that it has it (`proof`).
 
 mod archives;
+mod bundles;
 mod chunked;
 mod collector;
 mod deletion;
@@ -68,6 +69,8 @@ mod upkeep;
 pub mod usage;
 mod verify;
 
+pub use adapter_files::sealed::SealKey;
+pub use bundles::{BundledInput, TaskKeys};
 pub use collector::Retention;
 pub use deletion::Deletion;
 pub use draft::Stored;
@@ -85,7 +88,7 @@ pub use plain::PlainCopies;
 pub use progress::{Progress, ask_progress};
 pub use protocol::{TIMED_BYTES_MIN, Transfer, is_artifact_header};
 pub use readback::{PinnedArtifacts, Readback};
-pub use sealed::{SealKey, SealedCopy, SealedPart, UnsealError};
+pub use sealed::{SealedCopy, SealedPart, UnsealError};
 pub use serve::ArtifactServer;
 pub use service::Artifacts;
 pub use store::{ArtifactStore, StoreStats};

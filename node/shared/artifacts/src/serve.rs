@@ -1,9 +1,12 @@
 //! The server side of transfers: sends an artifact to a member that takes part in a task that pins it.
 
+use crate::bundles::Bundle;
 use crate::pins::PinOwner;
 use crate::protocol::{Answer, Check, Chunked, Transfer, TransferAck};
+use crate::sealed::OfferedFile;
 use crate::store::ArtifactStore;
 use adapter_contract::contract::RunKey;
+use adapter_files::sealed::is_encrypted_name;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
@@ -102,8 +105,40 @@ impl ArtifactServer {
         }
     }
 
-    /// Whether `member` may read `digest` for `task`.
+    /// The encrypted file `name`, if this node makes it for `member` instead of storing it.
+    pub(super) async fn offered(
+        &self,
+        member: MemberId,
+        task: TaskId,
+        name: ContentDigest,
+    ) -> std::io::Result<Option<OfferedFile>> {
+        let is_stored = || self.store.has(&name) && self.store.names(task, &name);
+        if !is_encrypted_name(&name) || is_stored() {
+            return Ok(self.store.offered(member, task, &name));
+        }
+
+        let store = self.store.clone();
+        let Some(file) = spawn_blocking(move || store.plain_file(task, &name)).await? else { return Ok(None) };
+        if !self.pins_allow(member, task, file.digest).await? {
+            return Ok(None);
+        }
+
+        let store = self.store.clone();
+        match spawn_blocking(move || Bundle::open(&store, &name, &file)).await? {
+            Ok(bundle) => Ok(Some(OfferedFile::Bundle(Arc::new(bundle)))),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether `member` may read the stored artifact `digest` for `task`.
     pub(super) async fn allows(&self, member: MemberId, task: TaskId, digest: ContentDigest) -> std::io::Result<bool> {
+        let may_read = is_encrypted_name(&digest) || self.store.may_have_plain(member, task);
+        Ok(may_read && self.pins_allow(member, task, digest).await?)
+    }
+
+    /// Whether `member` may have `digest` for `task`, at least encrypted.
+    async fn pins_allow(&self, member: MemberId, task: TaskId, digest: ContentDigest) -> std::io::Result<bool> {
         if (self.is_excluded)(member, task) {
             return Ok(false);
         }
@@ -127,7 +162,11 @@ impl ArtifactServer {
     pub(super) async fn run_with(&self, task: TaskId, digest: ContentDigest) -> std::io::Result<Option<RunKey>> {
         let store = self.store.clone();
         // Runs sort after their task.
-        let owner = spawn_blocking(move || store.pins().owners_of(task, &digest).max()).await;
+        let owner = spawn_blocking(move || {
+            let digest = store.plain_digest(task, digest);
+            store.pins().owners_of(task, &digest).max()
+        })
+        .await;
         Ok(match owner.map_err(std::io::Error::other)? {
             Some(PinOwner::Run(key)) => Some(key),
             _ => None,
@@ -136,7 +175,8 @@ impl ArtifactServer {
 
     async fn check(&self, from: MemberId, check: Check, stream: &mut (impl AsyncWrite + Unpin)) -> std::io::Result<()> {
         if let Check::Vouch { task, digest, member } = check
-            && let Some(file) = self.store.offered(from, task, &digest).and(self.store.offered(member, task, &digest))
+            && let Some(file) = self.offered(from, task, digest).await?
+            && self.offered(member, task, digest).await?.is_some()
         {
             Answer::Here { size_bytes: file.size_bytes() }.write(stream).await?;
             return stream.shutdown().await;
@@ -153,7 +193,7 @@ impl ArtifactServer {
                 }
             }
             Check::Vouch { task, digest, member }
-                if self.allows(from, task, digest).await? && self.allows(member, task, digest).await? =>
+                if self.allows(from, task, digest).await? && self.pins_allow(member, task, digest).await? =>
             {
                 let response =
                     self.store.size(&digest).map_or(Answer::Missing, |size_bytes| Answer::Here { size_bytes });

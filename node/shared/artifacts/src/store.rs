@@ -101,6 +101,8 @@ pub(super) struct Inner {
     pub(super) sent: crate::metering::Counters,
     pub(super) outages: crate::outages::Outages,
     pub(super) offers: crate::sealed::Offers,
+    pub(super) task_keys: crate::bundles::KeySource,
+    pub(super) frame_cache: crate::bundles::FrameCache,
     pub(super) task_projects: crate::chunked::lists::TaskProjects,
 }
 
@@ -157,6 +159,8 @@ impl ArtifactStore {
             sent: Default::default(),
             outages: Default::default(),
             offers: Default::default(),
+            task_keys: Default::default(),
+            frame_cache: Default::default(),
             task_projects: Default::default(),
         };
 

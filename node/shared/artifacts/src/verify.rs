@@ -2,6 +2,7 @@
 
 use crate::objects::{THREADS, is_chunk_lost};
 use crate::store::ArtifactStore;
+use adapter_files::sealed::is_encrypted_name;
 use adapter_files::store::{Hasher, for_each};
 use cpi::ids::ContentDigest;
 use node_storage::encrypted::cipher::PIECE_BYTES;
@@ -105,7 +106,7 @@ impl ArtifactStore {
     fn read_through(&self, digest: &ContentDigest, pace: Pace<'_>) -> io::Result<()> {
         let Some(view) = self.view(digest)? else {
             let source = self.source(digest)?.ok_or(io::ErrorKind::NotFound)?;
-            if digest_of(&source, pace)? != *digest {
+            if digest_of(&source, pace)? != *digest && !is_encrypted_name(digest) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "its content does not match its digest"));
             }
             return Ok(());

@@ -34,6 +34,8 @@ pub struct RunLease {
     pub need: Quantity,
     /// The task document (`cpi::task::job::TaskDocument`) as JSON text.
     pub document: Bytes,
+    /// Whether that is only an outline, until the executor has fetched the whole document.
+    pub is_outline: bool,
     /// The job that the task continues.
     pub job: Option<JobId>,
     /// Time to live of the lease from now.

@@ -12,6 +12,7 @@ use adapter_contract::contract::{Adapter, RunInput, RunKey, RunRequest};
 use adapter_contract::job::{DOWNLOADS_DIGEST_VARIABLE, RunArchive, RunOptions, RunSecrets};
 use adapter_files::checkpoint::{RESTORED_ASIDE, RESTORED_INPUT};
 use async_trait::async_trait;
+use bytes::Bytes;
 use consensus_base::time::Timestamp;
 use cpi::ids::{ContentDigest, Fence, MemberId};
 use cpi::reason::{Reason, ReasonCode};
@@ -49,6 +50,13 @@ pub trait SecretSource: Send + Sync {
     async fn fetch(&self, lease: &RunLease) -> Result<RunSecrets, Reason>;
 }
 
+/// Fetches what a lease's outline leaves out.
+#[async_trait]
+pub trait DocumentSource: Send + Sync {
+    /// Returns the whole document once the run is bound. Waits a bounded time for the origin or two custodians.
+    async fn fetch(&self, lease: &RunLease) -> Result<Bytes, Reason>;
+}
+
 /// Moves checkpoints between a run and its task's custodians.
 #[async_trait]
 pub trait CheckpointTransfer: Send + Sync {
@@ -82,6 +90,7 @@ pub struct SavingRun {
 /// The executor's connection to the custodians of its runs' tasks.
 #[derive(Clone)]
 pub struct Custodians {
+    pub documents: Arc<dyn DocumentSource>,
     /// Provides secrets.
     pub secrets: Arc<dyn SecretSource>,
     /// Restores and saves checkpoints.

@@ -210,6 +210,7 @@ impl RunExecutor {
 
     fn take(&mut self, done: Done) {
         match done {
+            Done::Opened(key, document, next) => self.take_document(key, document, next),
             Done::Staged(key, staged) => {
                 let Some(job) = self.jobs.get_mut(&key).filter(|job| job.phase == Phase::Staging) else { return };
                 match staged {

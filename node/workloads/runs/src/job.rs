@@ -139,6 +139,8 @@ impl Job {
 
 /// The result of a background operation.
 pub(super) enum Done {
+    /// The whole document has arrived for a lease with an outline.
+    Opened(RunKey, Result<bytes::Bytes, Reason>, crate::opening::NextStep),
     /// Input staging finished.
     Staged(RunKey, Result<(), Reason>),
     /// The folders that outlive the run were staged. `Staged` follows.

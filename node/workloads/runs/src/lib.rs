@@ -32,6 +32,7 @@ mod images;
 mod job;
 mod judging;
 pub mod logs;
+mod opening;
 mod outage;
 mod renewal;
 mod report;

@@ -10,9 +10,10 @@ pub(crate) mod store;
 use crate::RunTable;
 use adapter_contract::contract::{LogChunk, LogStream, RunKey};
 use adapter_files::log::Part;
+use adapter_files::sealed::SealKey;
 use consensus_base::codec;
 use consensus_base::codec::CodecError;
-use cpi::ids::MemberId;
+use cpi::ids::{MemberId, TaskId};
 use node_mesh::{CallError, Codec, Endpoint, MeshError, MeshHandle, MessageError, StreamClass};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -84,12 +85,29 @@ pub enum ReadLogError {
 pub struct LogService {
     pub(crate) table: RunTable,
     note_egress: Arc<dyn Fn(RunKey, u64) + Send + Sync>,
+    key_for: Arc<KeyFor>,
 }
+
+/// Returns the key with which a task's log is encrypted for a member, or `None` if that member may read it.
+type KeyFor = dyn Fn(MemberId, TaskId) -> Option<SealKey> + Send + Sync;
 
 impl LogService {
     /// Creates a service for the runs in `table`.
     pub fn new(table: RunTable) -> Self {
-        Self { table, note_egress: Arc::new(|_, _| ()) }
+        Self { table, note_egress: Arc::new(|_, _| ()), key_for: Arc::new(|_, _| None) }
+    }
+
+    /// Sends a member frames in place of a log's bytes, if `key_for` returns a key for it.
+    #[must_use]
+    pub fn encrypting(self, key_for: impl Fn(MemberId, TaskId) -> Option<SealKey> + Send + Sync + 'static) -> Self {
+        Self { key_for: Arc::new(key_for), ..self }
+    }
+
+    fn for_member(&self, member: MemberId, run: RunKey, chunk: LogChunk) -> LogChunk {
+        match (self.key_for)(member, run.task).filter(|_| !chunk.bytes.is_empty()) {
+            Some(key) => LogChunk { bytes: key.encrypt(&chunk.bytes), ..chunk },
+            None => chunk,
+        }
     }
 
     /// Calls `note` with the size of each chunk of a run's log that is sent to another member.
@@ -155,7 +173,7 @@ impl LogService {
             let waits = tokio::time::Instant::now() < until;
             match part.read(adapter.as_ref(), ask.key, ask.offset, bytes_max).await {
                 Ok(chunk) if chunk.bytes.is_empty() && !chunk.end && waits => {}
-                Ok(chunk) => return Ok(chunk),
+                Ok(chunk) => return Ok(self.for_member(from, ask.key, chunk)),
                 // The run is leased but not started, so its log is still empty.
                 Err(_) if self.table.get(&ask.key).is_some() => {
                     if !waits {
@@ -202,7 +220,7 @@ mod tests {
     use crate::RunSnapshot;
     use adapter_builtin::fake::{FakeAdapter, FakeScript};
     use adapter_contract::contract::{Adapter as _, RunRequest};
-    use cpi::ids::{Epoch, Fence, TaskId};
+    use cpi::ids::{Epoch, Fence};
     use cpi::resource::Quantity;
 
     const ORIGIN: MemberId = MemberId(1);

@@ -6,6 +6,7 @@ use crate::executor::RunExecutor;
 use crate::images::Unpinned;
 use crate::job::{Done, Job, Phase};
 use crate::judging::Judging;
+use crate::opening::NextStep;
 use crate::stage;
 use crate::store_wait::Waiter;
 use crate::submission::{Submission, with_retries};
@@ -55,15 +56,22 @@ impl RunExecutor {
     }
 
     pub(super) fn prepare(&mut self, lease: RunLease) {
-        let Some(key) = self.admit(lease, Phase::Staging) else { return };
+        let is_outline = lease.is_outline;
+        match self.admit(lease, Phase::Staging) {
+            Some(key) if is_outline => self.fetch_document(key, NextStep::Stage),
+            Some(key) => self.stage_inputs(key),
+            None => {}
+        }
+    }
+
+    pub(super) fn stage_inputs(&mut self, key: RunKey) {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         let trace = job.lease.trace;
         tracing::debug!(%trace, task_id = %key.task, fence = %key.fence, origin = %job.lease.origin, "preparing run");
         let sources = self.backends.folder_sources_of(&job.spec);
         if job.spec.inputs.is_empty() && job.spec.job.folders.is_empty() && sources.is_empty() {
-            job.phase = Phase::Staged;
             self.report(key, RunReportState::Staged);
-            return;
+            return self.start_fetched(key);
         }
         let lease = job.lease.clone();
         let spec = Arc::clone(&job.spec);
@@ -157,6 +165,11 @@ impl RunExecutor {
             if let Some(job) = self.jobs.get_mut(&key) {
                 job.is_restaged = true;
                 job.lease_until = Instant::now();
+            }
+        } else if lease.is_outline {
+            // This node has lost its records, and has the lease from the task's custodians.
+            if self.admit(lease, Phase::Staging).is_some() {
+                self.fetch_document(key, NextStep::Reattach);
             }
         } else if self.admit(lease, Phase::Starting).is_some() {
             self.find(key);

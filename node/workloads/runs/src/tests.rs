@@ -136,6 +136,7 @@ fn start(key: RunKey) -> RunCommand {
 
 fn lease(number: u8, document: &str) -> RunLease {
     RunLease {
+        is_outline: false,
         trace: node_telemetry::trace::TraceId::NONE,
         key: RunKey {
             task: TaskId([number; 16]),

@@ -4,6 +4,7 @@ use crate::run_peers::{RunPeers, not_bound};
 use adapter_contract::is_image_digest;
 use async_trait::async_trait;
 use consensus_core::negotiation::{Attempt, HostInput, read_document};
+use consensus_core::privacy::TEXT_BYTES_MAX;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use node_mesh::Endpoint;
@@ -43,12 +44,17 @@ pub fn serve_image_pins(peers: &RunPeers) -> Arc<dyn ImagePins> {
 
 async fn respond(peers: RunPeers, from: MemberId, request: Request) -> Result<Reply, String> {
     let Request { run, image, found } = request;
-    let spec = read_document(&peers.task(run.task)?.record.document).map_err(|_| not_bound())?;
+    let record = peers.task(run.task)?.record;
+    let spec = read_document(&record.document).map_err(|_| not_bound())?;
     let is_named = spec.image.as_ref() == Some(&image)
         || spec.variants.iter().any(|variant| variant.image.as_ref() == Some(&image));
     let may_be_default = spec.image.is_none() && image.len() <= NAME_BYTES_MAX;
     let is_downloads = image == DOWNLOADS_PIN && !spec.job.downloads.is_empty();
-    if !(is_named || may_be_default || is_downloads) || !found.as_deref().is_none_or(is_image_digest) {
+    let is_valid = match record.admission.privacy.is_outline() {
+        true => image.len().max(found.as_ref().map_or(0, String::len)) <= TEXT_BYTES_MAX,
+        false => (is_named || may_be_default || is_downloads) && found.as_deref().is_none_or(is_image_digest),
+    };
+    if !is_valid {
         return Err(not_bound());
     }
 
@@ -62,13 +68,20 @@ struct Client(RunPeers);
 impl Client {
     /// Asks the custodians in turn until the holder responds.
     async fn call(&self, lease: &RunLease, image: &str, found: Option<&str>) -> Reply {
-        let request = Request { run: lease.key, image: image.to_owned(), found: found.map(str::to_owned) };
+        let read_model = self.0.negotiation.read_model();
         let mut pause = PAUSE_MIN;
 
         loop {
             for member in lease.readers() {
+                let text = |text: &str| read_model.text_for(member, lease.key.task, text);
+                let request = Request { run: lease.key, image: text(image), found: found.map(text) };
+                let decrypt = |text: String| match read_model.key_for(member, lease.key.task) {
+                    Some(key) => key.decrypt_text(&text),
+                    None => text,
+                };
+
                 match self.0.mesh.call(ENDPOINT, member, &request).await {
-                    Ok(reply) => return reply,
+                    Ok(reply) => return Reply { earlier: reply.earlier.map(decrypt) },
                     Err(error) => tracing::debug!(%member, %error, "request for an image's pin failed"),
                 }
             }

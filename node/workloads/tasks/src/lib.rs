@@ -16,6 +16,7 @@ pub mod metrics;
 pub mod negotiation;
 pub mod observer;
 pub mod places;
+pub mod privacy;
 pub mod pseudonyms;
 pub mod quotas;
 pub mod readiness;

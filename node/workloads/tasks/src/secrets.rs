@@ -106,6 +106,9 @@ impl SecretDelivery {
             let detail = "the origin has lost its own record of the submission, so the task gets no secrets";
             return Ok(Response::Refused(Reason::new(ReasonCode::SecretMissing, detail)));
         }
+        if !task.is_run_by(from, &self.peers.members) {
+            return Err("the task may not run in the sender's region".to_owned());
+        }
         if !self.peers.members.may_sign(from, &key) {
             return Err("the key is not a current signing key of the sender".to_owned());
         }

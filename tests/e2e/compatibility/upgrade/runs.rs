@@ -415,3 +415,40 @@ async fn without_the_wait_a_run_is_lost() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(federation.step(&task), step, "the run goes on");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the last release's programs: run `make upgrade-test`"]
+async fn a_custodian_replaces_its_readable_copies_with_encrypted_ones() {
+    let mut federation = Federation::start().await;
+    let open = federation.run("open-name", "r1", 1).await;
+
+    let ring = &federation.ring;
+    let document = shell_task("ended-name", "echo ended-result | tee out", &["r1"]);
+    let task = submit(&ring.client(0).unwrap(), &document, "ended").await.unwrap();
+    let done = task["id"].as_str().unwrap();
+    let task = ended(&ring.client(0).unwrap(), done, WAIT_TIMEOUT).await.unwrap();
+
+    let has_plain_result = async |ring: &Ring| output(&ring.client(2).unwrap(), &task, "out").await.is_ok();
+    ring.wait_until("the custodian has the result", async || has_plain_result(ring).await).await;
+
+    for at in 0..3 {
+        federation.upgrade(at).await;
+    }
+    federation.release(&open);
+    federation.assert_ran_once_without_a_pause(&open).await;
+
+    let ring = &federation.ring;
+    for id in [done, &open] {
+        let is_encrypted = |task: &Value| task["name"].as_str().unwrap().starts_with("{encrypted:");
+        ring.wait_for(2, &format!("/v1/tasks/{id}"), is_encrypted).await;
+    }
+    assert!(!has_plain_result(ring).await);
+
+    let key = e2e::ring::task_key(&ring.client(0).unwrap(), done).await.unwrap();
+    let custodian = ring.client(2).unwrap().with_task_key(Some(&key));
+    let task = custodian.get(&format!("/v1/tasks/{done}")).await.unwrap();
+    assert_eq!(task["name"], "ended-name");
+
+    let result = async || output(&custodian, &task, "out").await.ok();
+    assert_eq!(ring.wait_for_value("the encrypted result", result, Option::is_some).await.unwrap(), b"ended-result\n");
+}

@@ -372,8 +372,7 @@ impl Origin {
             let stay = Stay::of_custodian(id, *member, self.directory.get(*member), now.wall);
             task.unwritten.push(Record::Stay(Box::new(stay)));
         }
-        task.custody.custodians = custodians;
-        task.custody.former = former;
+        task.custody.reseat(custodians, former);
         task.custodians_changed = true;
         out.persist(task.take_records());
         if let Phase::Bound(bound) = &task.phase {

@@ -66,7 +66,8 @@ fn check_release(min_release: Release) -> Result<(), Refusal> {
 fn checked_profile(need: &Need, document: &[u8], sent: RunProfile) -> Result<RunProfile, Refusal> {
     match read_document(document) {
         Ok(task) if need.covers(&task) && input_bytes(&task) <= need.input_bytes => {
-            Ok(RunProfile { needs: TaskNeeds::of(&task), ..sent })
+            let features = if sent.is_outline { sent.needs.features } else { task.features() };
+            Ok(RunProfile { needs: TaskNeeds { features, ..TaskNeeds::of(&task) }, ..sent })
         }
         Ok(_) => Err(refuse(ReasonCode::InvalidTask, "the task document exceeds the requirements sent with it")),
         Err(error) => Err(refuse(ReasonCode::InvalidTask, format!("cannot parse the task document: {error}"))),

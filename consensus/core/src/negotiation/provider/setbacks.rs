@@ -6,7 +6,7 @@ use super::fitting::Fit;
 use super::{Due, Provider, Refusal};
 use crate::negotiation::amount::elapsed_in_words;
 use crate::negotiation::continuation::{BACKOFF_MS_MAX, HEALTHY_RUN_MS};
-use crate::negotiation::document::edit_document;
+use crate::negotiation::document::{AVOID_HOSTS_VARIABLE, edit_document};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::target::Target;
 use bytes::Bytes;
@@ -16,8 +16,6 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Firmness;
 use smol_str::SmolStr;
 
-/// Names the hosts that a platform should not use for a run, separated by commas.
-const AVOID_HOSTS_VARIABLE: &str = "CAUSEWAY_AVOID_HOSTS";
 /// The pause after the second interruption in a row, in ms. It doubles with each further one.
 const BACKOFF_MS_MIN: u64 = 2_000;
 /// How long a task's setbacks are remembered after its backoff, in ms.

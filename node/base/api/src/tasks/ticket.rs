@@ -16,6 +16,9 @@ pub struct TicketView {
     /// The secret, sent as `Authorization: Bearer TICKET`.
     #[schema(example = "cwt_…")]
     pub ticket: String,
+    /// Decrypts what custodians return, and must never be sent to one. Null without the permissions `logs` and `outputs`.
+    #[serde(default)]
+    pub key: Option<String>,
     /// The only task that it is valid for.
     pub task: String,
     /// The region that signed it.

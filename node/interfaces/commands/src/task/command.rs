@@ -170,6 +170,7 @@ async fn submit_command(mut arguments: CommandArgs, context: &Context) -> Result
         no_summary: true,
         has_default_time_limit: arguments.work.max_runtime.is_none() && earlier.is_none(),
         has_default_name: arguments.name.is_none(),
+        repeats: earlier.filter(|(_, reuse)| *reuse != Reuse::Resume).map(|(id, _)| id),
         idempotency_key: arguments.idempotency_key,
         resume: arguments.resume,
         ..SubmitOptions::default()

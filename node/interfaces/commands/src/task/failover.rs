@@ -164,10 +164,10 @@ impl<'a> TaskClient<'a> {
     }
 
     /// The ticket and the custodian of route `at`.
-    fn custodian(&self, at: usize) -> Option<(String, CustodianView)> {
+    fn custodian(&self, at: usize) -> Option<(TicketView, CustodianView)> {
         let state = self.state();
         let ticket = state.ticket.as_ref()?;
-        Some((ticket.ticket.clone(), ticket.custodians.get(at.checked_sub(1)?)?.clone()))
+        Some((ticket.clone(), ticket.custodians.get(at.checked_sub(1)?)?.clone()))
     }
 
     async fn at_node<T>(&self, operation: &mut impl AsyncFnMut(&Client) -> Result<T, CliError>) -> Result<T, CliError> {
@@ -195,7 +195,7 @@ impl<'a> TaskClient<'a> {
 
     async fn at_custodian<T>(
         &self,
-        ticket: &str,
+        ticket: &TicketView,
         custodian: &CustodianView,
         operation: &mut impl AsyncFnMut(&Client) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
@@ -245,6 +245,11 @@ impl<'a> TaskClient<'a> {
 
     fn has_ticket(&self) -> bool {
         self.state().ticket.is_some()
+    }
+
+    /// Whether its ticket came with the task's key.
+    pub fn has_key(&self) -> bool {
+        self.state().ticket.as_ref().is_some_and(|ticket| ticket.key.is_some())
     }
 
     /// Prints a message on standard error, once.

@@ -2,6 +2,7 @@
 //! task's outputs. Both directions are verified by content digest.
 
 mod baseline;
+mod bundles;
 mod checkout;
 mod chunks;
 mod commits;

@@ -1,5 +1,6 @@
 //! `task logs`: prints a task's standard output and standard error.
 
+use super::encrypted_logs::{self, LogPosition, is_encrypted};
 use super::failover::TaskClient;
 use super::follow::{Subscription, follow};
 use super::status_line::StatusLine;
@@ -131,14 +132,22 @@ pub(super) async fn read_stderr(task: &TaskClient<'_>, limit: Option<Duration>) 
     let what = Subscription { part: "logs", query, limit, after: None };
 
     let mut log = Vec::new();
-    let append = |data: serde_json::Value| -> Result<(), CliError> {
-        log.extend(decode(&Reply::<LogEvent>::parse(data)?.base64)?);
+    let mut append = |bytes: &[u8]| -> Result<(), CliError> {
+        log.extend_from_slice(bytes);
         if log.len() > 3 * END_BYTES {
             log.drain(END_BYTES..log.len() - END_BYTES);
         }
         Ok(())
     };
-    follow_log(task, what, append).await?;
+    let mut position = LogPosition::default();
+    match follow_log(task, what, &mut position, |data| append(&decode(&Reply::<LogEvent>::parse(data)?.base64)?)).await
+    {
+        Err(error) if is_encrypted(task, &error) => {
+            let print = &mut |_: &str, bytes: &[u8]| append(bytes);
+            encrypted_logs::copy(task, LogOptions::default(), Some("stderr"), limit, position, print).await?;
+        }
+        followed => followed?,
+    }
 
     Ok(String::from_utf8_lossy(&log).into_owned())
 }
@@ -152,9 +161,19 @@ async fn copy(
     let is_single = options.stdout || options.stderr || options.offset.is_some();
     let only = is_single.then_some(if options.stderr { "stderr" } else { "stdout" });
     let is_plain = options.tail.is_none() && !options.timestamps;
-    match only {
-        Some(stream) if is_plain => copy_stream(task, options, stream, limit, printer).await,
-        _ => copy_merged(task, options, only, limit, printer).await,
+
+    let mut position = LogPosition::at(options.offset.unwrap_or(0));
+    let copied = match only {
+        Some(stream) if is_plain => copy_stream(task, options, stream, limit, &mut position, printer).await,
+        _ => copy_merged(task, options, only, limit, &mut position, printer).await,
+    };
+
+    match copied {
+        Err(error) if is_encrypted(task, &error) => {
+            let print = &mut |stream: &str, bytes: &[u8]| printer.print(stream, None, bytes);
+            encrypted_logs::copy(task, options, only, limit, position, print).await
+        }
+        copied => copied,
     }
 }
 
@@ -163,6 +182,7 @@ async fn copy_merged(
     options: LogOptions,
     only: Option<&str>,
     limit: Option<Duration>,
+    position: &mut LogPosition,
     printer: &mut Printer<'_>,
 ) -> Result<(), CliError> {
     let query = vec![
@@ -175,7 +195,7 @@ async fn copy_merged(
     let what = Subscription { part: "logs:merged", query, limit, after };
     let mut print = |entry: &LogEntry| printer.print(&entry.stream, entry.at.as_deref(), &decode(&entry.base64)?);
     if options.follow {
-        return follow_log(task, what, |data| print(&*Reply::<LogEntry>::parse(data)?)).await;
+        return follow_log(task, what, position, |data| print(&*Reply::<LogEntry>::parse(data)?)).await;
     }
     let mut line = Vec::new();
     download(task, what, |mut piece| {
@@ -193,6 +213,7 @@ async fn copy_stream(
     options: LogOptions,
     stream: &str,
     limit: Option<Duration>,
+    position: &mut LogPosition,
     printer: &mut Printer<'_>,
 ) -> Result<(), CliError> {
     let query = vec![
@@ -204,7 +225,7 @@ async fn copy_stream(
     let what = Subscription { part: "logs", query, limit, after: None };
     let mut print = |bytes: &[u8]| printer.print(stream, None, bytes);
     if options.follow {
-        follow_log(task, what, |data| print(&decode(&Reply::<LogEvent>::parse(data)?.base64)?)).await
+        follow_log(task, what, position, |data| print(&decode(&Reply::<LogEvent>::parse(data)?.base64)?)).await
     } else {
         download(task, what, print).await
     }
@@ -258,16 +279,20 @@ async fn read_failure(
     response.err().filter(|error| matches!(error, CliError::Problem(_)))
 }
 
-/// Calls `each` with the data of every `log` event.
+/// Calls `each` with the data of every `log` event, and moves `position` past it.
 async fn follow_log(
     task: &TaskClient<'_>,
     mut what: Subscription<'_>,
+    position: &mut LogPosition,
     mut each: impl FnMut(serde_json::Value) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     what.query.push(("follow", Some("true".to_owned())));
     let mut awaits_first_run = what.after.is_some();
     follow(task, what, |event| match event.kind.as_str() {
-        "log" => each(event.data.clone()).map(|()| true),
+        "log" => {
+            position.advance_to(&event.id);
+            each(event.data.clone()).map(|()| true)
+        }
         "run" if std::mem::take(&mut awaits_first_run) => Ok(true),
         "run" => {
             let next = Reply::<LogRun>::parse(event.data.clone())?;

@@ -9,6 +9,7 @@ pub mod command;
 mod diff;
 pub(crate) mod document;
 pub(crate) mod element;
+mod encrypted_logs;
 pub(crate) mod env;
 mod environment;
 mod extend;

@@ -82,6 +82,12 @@ pub(crate) async fn show(ShowArgs { address }: ShowArgs, context: &Context) -> R
     Ok(Exit::Ok)
 }
 
+/// The commit of the code that the task `id` ran.
+pub(super) async fn recorded_commit(client: &Client, id: &str) -> Result<Option<String>, CliError> {
+    let row = client.get_as::<TaskRow>(&format!("/v1/tasks/{}/row", encode(id)), Vec::new()).await?;
+    Ok(row.git_commit.clone())
+}
+
 struct Recipe {
     row: Reply<TaskRow>,
     view: DocumentView,

@@ -75,6 +75,9 @@ pub(super) struct SubmitOptions {
     /// Set by `causeway run` without `--name`. The name then gets an end that tells the task from others.
     #[arg(skip)]
     pub has_default_name: bool,
+    /// The id of the task whose code this one runs again.
+    #[arg(skip)]
+    pub repeats: Option<String>,
 }
 
 /// What to show and fetch of a task that is followed to its end.
@@ -130,9 +133,12 @@ pub(super) async fn submit(
     let code_folder = code_folder(&spec, file);
     let environment_file = environment_file(&spec, file);
     let mut inputs = read_inputs(&mut spec, file, arguments.links, arguments.saved, output)?;
-    let git_commit = super::git::commit_of(&code_folder, &|path| inputs.sends_as_code(&spec, path));
-    inputs.restore_times(&mut spec, arguments.plan.as_deref());
     let client = context.client()?;
+    let git_commit = match &arguments.repeats {
+        Some(id) => super::recipe::recorded_commit(&client, id).await?,
+        None => super::git::commit_of(&code_folder, &|path| inputs.sends_as_code(&spec, path)),
+    };
+    inputs.restore_times(&mut spec, arguments.plan.as_deref());
     let origin = own_member(&client).await?;
     inputs.use_list_names(&client, &mut spec).await;
     arguments.resume.warn_if_unsaved(output, &spec);

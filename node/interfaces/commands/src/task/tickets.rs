@@ -92,6 +92,7 @@ mod tests {
 
     fn ticket(number: u8, expires_at: &str) -> TicketView {
         TicketView {
+            key: None,
             ticket: "cwt_secret".to_owned(),
             task: TaskId([number; 16]).to_string(),
             origin: "beijing".to_owned(),

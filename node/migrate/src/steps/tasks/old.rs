@@ -141,6 +141,7 @@ impl Task {
                 restrictions,
                 quote,
                 min_release: Release::BASELINE,
+                ..admission::Admission::default()
             });
         }
 

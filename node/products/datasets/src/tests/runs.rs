@@ -23,6 +23,7 @@ fn document(fields: &str) -> TaskDocument {
 
 fn lease() -> RunLease {
     RunLease {
+        is_outline: false,
         key: RUN,
         trace: TraceId::current(),
         lease: LeaseId(RUN.task.0),

@@ -12,6 +12,7 @@ use crate::protocol::{
     Transfer,
 };
 use adapter_files::chunks::{CHUNKED_BYTES_MIN, ChunkList};
+use adapter_files::sealed::{bundle_bytes_max, is_encrypted_name};
 use adapter_files::store::{FolderManifest, MANIFEST_BYTES_MAX};
 use cpi::ids::{ContentDigest, MemberId};
 use node_telemetry::spawn::spawn_blocking;
@@ -147,6 +148,7 @@ impl Request<'_> {
             Answer::Missing => return Err(Failure::Refused(FetchError::Missing { member, digest })),
             Answer::Denied => return Err(Failure::Refused(FetchError::Denied { member, digest })),
         };
+        let size_bytes_max = if is_encrypted_name(&digest) { bundle_bytes_max(size_bytes_max) } else { size_bytes_max };
         if size_bytes > size_bytes_max {
             tracing::warn!(%member, %digest, size_bytes, size_bytes_max, "artifact is larger than its task declares");
             return Err(self.corrupt());
@@ -276,7 +278,7 @@ fn parse_list(mut bytes: Vec<u8>, digest: ContentDigest, size_bytes: u64, kind: 
         ListKind::Naming => {
             let sha256 = ContentDigest(take_head(&mut bytes)?);
             let list = ChunkList::parse(bytes, size_bytes).ok()?;
-            (list.name(sha256) == digest).then_some((list, Name::List(sha256)))
+            (list.name(sha256) == digest || is_encrypted_name(&digest)).then_some((list, Name::List(sha256)))
         }
         ListKind::Manifest => {
             let salt = Salt(take_head(&mut bytes)?);

@@ -113,7 +113,10 @@ impl ArtifactServer {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin + Send),
     ) -> io::Result<()> {
         let (Chunked::List { task, digest, .. } | Chunked::Ranges { task, digest }) = request;
-        let offered = self.store.offered(from, task, &digest);
+        let offered = match self.offered(from, task, digest).await {
+            Ok(offered) => offered,
+            Err(error) => return Answer::write_failure(&error, stream).await,
+        };
         if offered.is_none() && !self.allows(from, task, digest).await? {
             tracing::warn!(member = %from, task_id = %task, %digest, "denied unauthorized artifact request");
             Answer::Denied.write(stream).await?;
@@ -231,7 +234,7 @@ impl ArtifactServer {
         let store = self.store.clone();
         let mut listing = spawn_blocking(move || {
             if let Some(file) = offered {
-                return Ok(((NAMING_LIST_FOLLOWS, file.naming_list()), None));
+                return Ok(((NAMING_LIST_FOLLOWS, file.naming_list()?), None));
             }
 
             // What it sends back may reuse these chunks.

@@ -5,6 +5,7 @@ mod opener;
 
 pub use opener::{ByteStream, StreamOpener};
 
+use crate::bundles::OpenedBundles;
 use crate::chunked::request::Response;
 use crate::error::PutError;
 use crate::plain::PlainCopies;
@@ -131,6 +132,7 @@ pub struct ArtifactFetcher {
     pub(super) opener: Arc<dyn StreamOpener>,
     slots: Arc<Semaphore>,
     running: Arc<Mutex<TransferLocks>>,
+    pub(super) opened: Arc<OpenedBundles>,
 }
 
 /// One lock per sender and artifact, so concurrent callers wait for a single transfer.
@@ -155,7 +157,16 @@ impl ArtifactFetcher {
     /// Creates a fetcher for member `me` that writes to `store` and opens streams with `opener`.
     pub fn new(me: MemberId, store: ArtifactStore, opener: Arc<dyn StreamOpener>) -> Self {
         let slots = Arc::new(Semaphore::new(FETCHES_MAX));
-        Self { me, store, bytes_max: u64::MAX, coming: Arc::default(), opener, slots, running: Arc::default() }
+        Self {
+            me,
+            store,
+            bytes_max: u64::MAX,
+            coming: Arc::default(),
+            opener,
+            slots,
+            running: Arc::default(),
+            opened: Arc::default(),
+        }
     }
 
     /// Refuses fetches that would take the store's total size above `bytes_max`.
@@ -229,8 +240,8 @@ impl ArtifactFetcher {
         self.fetch_wanted(origin, member, &Wanted::new(task, digest, size_bytes_max)).await
     }
 
-    /// Like [`Self::fetch_for`], with further sources and options.
-    pub async fn fetch_wanted(
+    /// Fetches what `member` has under the wanted name, be it a plain file or a bundle.
+    pub(crate) async fn fetch_as_named(
         &self,
         origin: MemberId,
         member: MemberId,

@@ -289,7 +289,8 @@ impl ArtifactStore {
 
     /// [`Self::as_archive`], if that needs to read nothing.
     pub fn known_archive(&self, digest: &ContentDigest) -> Option<Stored> {
-        if self.catalog().get(digest).is_none_or(|summary| summary.form.is_named_by_content()) {
+        let is_bundle = adapter_files::sealed::is_encrypted_name(digest);
+        if is_bundle || self.catalog().get(digest).is_none_or(|summary| summary.form.is_named_by_content()) {
             return Some(Stored { digest: *digest, size_bytes: self.size(digest)? });
         }
         let archive = lock(&self.catalog().archives).get(digest).copied();

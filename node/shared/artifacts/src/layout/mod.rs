@@ -154,6 +154,11 @@ impl Layout {
         [&self.table.encode(), manifest].concat()
     }
 
+    /// Its form and size. With the manifest after it, that is the file of a layout without rows.
+    pub fn head(&self) -> Vec<u8> {
+        Table { form: self.table.form, size_bytes: self.table.size_bytes, rows: Vec::new() }.encode()
+    }
+
     pub fn of_bytes(bytes: Bytes) -> io::Result<Arc<Self>> {
         Self::read(&Source::of_ranges(bytes.len() as u64, Box::new(InMemory(bytes))))
     }

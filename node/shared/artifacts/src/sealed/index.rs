@@ -1,10 +1,10 @@
 //! The first part of a copy, from which both sides compute what the other parts have.
 
 use super::invalid;
-use super::key::FRAME_OVERHEAD_BYTES;
 use crate::layout::Layout;
 use crate::objects::{ID_BYTES, ObjectId};
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
+use adapter_files::sealed::FRAME_OVERHEAD_BYTES;
 use adapter_files::store::Chunk;
 use bytes::Bytes;
 use consensus_base::codec;

@@ -20,10 +20,10 @@ mod offers;
 mod opening;
 mod sealing;
 
-pub use key::SealKey;
 pub(crate) use offers::{OfferedFile, Offers};
 pub use opening::UnsealError;
 pub use sealing::{SealedCopy, SealedPart};
+pub(crate) use sealing::{UNSTATED, cut};
 
 use std::io;
 

@@ -1,6 +1,7 @@
 //! The copies that peers may fetch. An offer needs no pin, and ends when its copy is dropped or the node stops.
 
 use super::sealing::{SealedCopy, UNSTATED};
+use crate::bundles::Bundle;
 use crate::store::ArtifactStore;
 use adapter_contract::sync::lock;
 use bytes::Bytes;
@@ -23,21 +24,32 @@ struct Offer {
     used_at: Instant,
 }
 
-/// A part or the manifest of an offered copy.
+/// A file that is encrypted as a peer reads it.
 #[derive(Clone)]
-pub(crate) struct OfferedFile {
-    copy: Arc<SealedCopy>,
-    file: usize,
+pub(crate) enum OfferedFile {
+    /// A part or the manifest of an offered copy.
+    Part {
+        copy: Arc<SealedCopy>,
+        file: usize,
+    },
+    Bundle(Arc<Bundle>),
 }
 
 impl OfferedFile {
     pub fn size_bytes(&self) -> u64 {
-        self.copy.files[self.file].name.size_bytes
+        match self {
+            Self::Part { copy, file } => copy.files[*file].name.size_bytes,
+            Self::Bundle(bundle) => bundle.size_bytes(),
+        }
     }
 
-    /// What its list name covers.
-    pub fn naming_list(&self) -> Vec<u8> {
-        [&UNSTATED.0[..], self.copy.files[self.file].list.as_bytes()].concat()
+    /// What a list name covers. Blocking.
+    pub fn naming_list(&self) -> io::Result<Vec<u8>> {
+        let list = match self {
+            Self::Part { copy, file } => copy.files[*file].list.clone(),
+            Self::Bundle(bundle) => bundle.list()?,
+        };
+        Ok([&UNSTATED.0[..], list.as_bytes()].concat())
     }
 
     pub fn into_source(self) -> Source {
@@ -47,7 +59,10 @@ impl OfferedFile {
 
 impl Ranges for OfferedFile {
     fn read(&self, at: u64, length: u64, _: Access) -> io::Result<Bytes> {
-        self.copy.read(self.file, at, length)
+        match self {
+            Self::Part { copy, file } => copy.read(*file, at, length),
+            Self::Bundle(bundle) => bundle.read(at, length),
+        }
     }
 }
 
@@ -73,6 +88,6 @@ impl ArtifactStore {
         let copy = offer.copy.upgrade()?;
         drop(offers);
         let file = copy.files.iter().position(|file| file.name.digest == *digest)?;
-        Some(OfferedFile { copy, file })
+        Some(OfferedFile::Part { copy, file })
     }
 }

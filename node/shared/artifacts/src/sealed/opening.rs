@@ -3,10 +3,10 @@
 
 use super::index::{Body, Frame, INDEX_BYTES_MAX, Index};
 use super::invalid;
-use super::key::SealKey;
 use super::sealing::SealedPart;
 use crate::objects::{Hold, ObjectId};
 use crate::store::ArtifactStore;
+use adapter_files::sealed::SealKey;
 use adapter_files::store::Chunk;
 use cpi::ids::ContentDigest;
 use node_storage::encrypted::content::Source;

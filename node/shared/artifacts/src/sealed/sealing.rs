@@ -1,11 +1,11 @@
 //! Makes a copy: names its parts, and reads any range of them by encrypting the stored chunks.
 
 use super::index::{Body, Frame, INDEX_BYTES_MAX, Index};
-use super::key::SealKey;
 use crate::layout::View;
 use crate::store::ArtifactStore;
 use adapter_files::chunks::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNKED_BYTES_MIN, ChunkList};
 use adapter_files::folder::{FilePart, Manifest};
+use adapter_files::sealed::SealKey;
 use adapter_files::store::Chunk;
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 const PART_BYTES: u64 = 2 << 30;
 /// Takes the place of the SHA-256 in a part's list name, which would cost another pass.
-pub(super) const UNSTATED: ContentDigest = ContentDigest([0; 32]);
+pub(crate) const UNSTATED: ContentDigest = ContentDigest([0; 32]);
 
 /// One artifact of an encrypted copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,20 +52,8 @@ struct ChunkCipher {
 
 impl ChunkCipher {
     fn encrypt(&self, frame: &Frame) -> io::Result<Vec<u8>> {
-        let chunk = &frame.chunk;
-        if let Some(view) = &self.views[frame.artifact] {
-            let content = self.store.objects().read(view.layout.table.rows[frame.row].1, chunk)?;
-            return Ok(self.key.encrypt_verified(&chunk.digest, &content));
-        }
-
-        // A file of an early release is not authenticated on the disk.
-        let read = || {
-            let source = self.store.source(&chunk.digest)?.ok_or(io::ErrorKind::NotFound)?;
-            let content = source.read_range(0, chunk.size_bytes)?;
-            chunk.verify(&content).map(|()| content)
-        };
-        let content = read().inspect_err(|error| self.store.note_failure(&chunk.digest, error))?;
-        Ok(self.key.encrypt_verified(&chunk.digest, &content))
+        let content = self.store.read_chunk(self.views[frame.artifact].as_ref(), frame.row, &frame.chunk)?;
+        Ok(self.key.encrypt_verified(&frame.chunk.digest, &content))
     }
 
     fn name_part(&self, frames: Vec<Frame>, is_cancelled: &dyn Fn() -> bool) -> io::Result<SealedFile> {
@@ -96,7 +84,7 @@ impl ChunkCipher {
 }
 
 /// Cuts `bytes` into as few chunks as possible, of about equal length.
-fn cut(bytes: &[u8]) -> impl Iterator<Item = Chunk> {
+pub(crate) fn cut(bytes: &[u8]) -> impl Iterator<Item = Chunk> {
     let count = bytes.len().div_ceil(CHUNK_BYTES_MAX).max(1);
     bytes.chunks(bytes.len().div_ceil(count).max(1)).map(Chunk::of)
 }
@@ -144,6 +132,30 @@ impl SealedCopy {
 }
 
 impl ArtifactStore {
+    /// An artifact that is stored whole, as one chunk.
+    pub(crate) fn whole_chunk(&self, digest: &ContentDigest) -> io::Result<Chunk> {
+        match self.size(digest) {
+            Some(size_bytes) if size_bytes < CHUNKED_BYTES_MIN => Ok(Chunk::new(*digest, size_bytes)),
+            Some(_) => Err(io::Error::other(format!("{digest} has yet to be converted to chunks"))),
+            None => Err(io::ErrorKind::NotFound.into()),
+        }
+    }
+
+    /// The verified content of a row of `view` or, without one, of the artifact `chunk`. Blocking.
+    pub(crate) fn read_chunk(&self, view: Option<&View>, row: usize, chunk: &Chunk) -> io::Result<Bytes> {
+        if let Some(view) = view {
+            return self.objects().read(view.layout.table.rows[row].1, chunk).map(Bytes::from);
+        }
+
+        // A file of an early release is not authenticated on the disk.
+        let read = || {
+            let source = self.source(&chunk.digest)?.ok_or(io::ErrorKind::NotFound)?;
+            let content = source.read_range(0, chunk.size_bytes)?;
+            chunk.verify(&content).map(|()| content)
+        };
+        read().inspect_err(|error| self.note_failure(&chunk.digest, error))
+    }
+
     /// Makes the copy of `digests`, which reads all of them. Blocking.
     pub fn seal(
         &self,
@@ -166,11 +178,9 @@ impl ArtifactStore {
         let mut seen = BTreeSet::new();
         for digest in digests.iter().filter(|digest| seen.insert(**digest)) {
             let view = self.view(digest)?;
-            let body = match (&view, self.size(digest)) {
-                (Some(view), _) => Body::Chunked(Arc::clone(&view.layout)),
-                (None, Some(size_bytes)) if size_bytes < CHUNKED_BYTES_MIN => Body::Whole { size_bytes },
-                (None, Some(_)) => return Err(io::Error::other(format!("{digest} has yet to be converted to chunks"))),
-                (None, None) => return Err(io::ErrorKind::NotFound.into()),
+            let body = match &view {
+                Some(view) => Body::Chunked(Arc::clone(&view.layout)),
+                None => Body::Whole { size_bytes: self.whole_chunk(digest)?.size_bytes },
             };
             index.artifacts.push((*digest, body));
             views.push(view);

@@ -74,7 +74,7 @@ async fn respond(logs: LogService, me: MemberId, from: MemberId, request: Reques
             if from != me && !chunk.bytes.is_empty() {
                 (logs.note_egress)(key, chunk.bytes.len() as u64);
             }
-            Ok(Some(chunk))
+            Ok(Some(logs.for_member(from, key, chunk)))
         }
         Err(error) if error.reason.code == ReasonCode::BackendUnsupported => Ok(None),
         Err(error) if error.retryable => Err(error.to_string()),

@@ -15,7 +15,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
-use node_artifacts::{FetchError, PinOwner};
+use node_artifacts::{FetchError, PinOwner, Wanted};
 use node_mesh::MeshHandle;
 use node_runs::custodians::Checkpoint;
 use node_telemetry::spawn::spawn_task;
@@ -212,15 +212,22 @@ impl TaskCheckpoints {
         checkpoint: Checkpoint,
         fence: Option<Fence>,
     ) -> Result<CopyStatus, String> {
-        let (store, digest) = (self.fetcher.store().clone(), checkpoint.digest);
+        let store = self.fetcher.store().clone();
         if checkpoint.size_bytes > store.object_bytes_max() {
             return Err(format!(
                 "it is larger than `artifacts.object_bytes_max`, {}",
                 ByteSize(store.object_bytes_max())
             ));
         }
-        match self.fetcher.fetch(from, id, digest, checkpoint.size_bytes).await {
-            Ok(moved) => self.meter(id, from, fence, moved.bytes).await.map_err(|error| error.to_string())?,
+
+        // The origin's users read what it stores. Any other custodian keeps a checkpoint as it was named.
+        let wanted = Wanted::new(id, checkpoint.digest, checkpoint.size_bytes);
+        let fetched = match self.peers.task(id)?.custody.origin == self.peers.mesh.me() {
+            true => self.fetcher.fetch_plain(from, from, &wanted).await,
+            false => self.fetcher.fetch_wanted(from, from, &wanted).await.map(|moved| (moved, checkpoint.digest)),
+        };
+        let (moved, digest) = match fetched {
+            Ok(fetched) => fetched,
             // A client is waiting, and needs the cause.
             Err(error) if fence.is_none() && node_artifacts::reads::outage(&error).is_some() => {
                 return Err("a store that it needs is unavailable; nothing is lost".to_owned());
@@ -229,7 +236,9 @@ impl TaskCheckpoints {
             Err(FetchError::Unreachable { .. }) => return Ok(CopyStatus::Fetching),
             Err(FetchError::Store(error)) => return Err(error.to_string()),
             Err(error) => return Err(error.to_string()),
-        }
+        };
+        let checkpoint = Checkpoint { digest, ..checkpoint };
+        self.meter(id, from, fence, moved.bytes).await.map_err(|error| error.to_string())?;
 
         let _lock = self.records_lock.lock().await;
         let task = self.peers.task(id)?;
@@ -327,7 +336,7 @@ impl TaskCheckpoints {
         if !may_read {
             return Err(not_bound());
         }
-        let record = self.record(id)?;
+        let mut record = self.record(id)?;
         drop(lock);
 
         if let Some(latest) =
@@ -337,6 +346,8 @@ impl TaskCheckpoints {
             let this = self.clone();
             spawn_task(async move { this.is_kept_at(latest.provider, id, vec![latest.digest], from).await });
         }
+
+        record.checkpoints_mut().for_each(|checkpoint| *checkpoint = self.named_for(from, id, *checkpoint));
         Ok((record, CustodianSet::of(&custody)))
     }
 

@@ -61,11 +61,11 @@ pub(super) async fn announce(
     found: Option<Checkpoint>,
 ) -> Option<Detour> {
     let peers = &service.peers;
-    let request = Resuming { run, found };
-    let calls: Vec<_> = custodians
-        .iter()
-        .map(|member| peers.mesh.call(RESUMING.timeout(peers.timeout_for(*member)), *member, &request))
-        .collect();
+    let call = |member: MemberId| async move {
+        let request = Resuming { run, found: found.map(|found| service.named_for(member, run.task, found)) };
+        peers.mesh.call(RESUMING.timeout(peers.timeout_for(member)), member, &request).await
+    };
+    let calls: Vec<_> = custodians.iter().copied().map(call).collect();
 
     let detours = join_all(calls).await.into_iter().filter_map(|response| response.ok().flatten());
     detours.reduce(|mut all, one| {
@@ -84,7 +84,7 @@ pub(super) async fn follow(
 ) -> Result<Checkpoint, String> {
     let run = lease.key;
     let failed = |why: String| format!("failed to go back from {}: {why}", service.describe(&latest));
-    fetch(service, lease, detour.previous, &detour.sources).await.map_err(failed)?;
+    let restored = fetch(service, lease, detour.previous, &detour.sources).await.map_err(failed)?;
 
     let saves = RunSaves { has_fallen_back: true, ..RunSaves::default() };
     let stored = RUN_SAVES.store(service.records().records(), &(run.task, run.fence), &saves).await;
@@ -94,7 +94,7 @@ pub(super) async fn follow(
     let previous = service.describe(&detour.previous);
     let text = format!("restored {previous}, because a run from checkpoint {} failed", latest.sequence);
     service.note(run, custodians.to_vec(), RunNote::Checkpoint(text)).await;
-    Ok(detour.previous)
+    Ok(restored)
 }
 
 async fn fetch(
@@ -102,16 +102,20 @@ async fn fetch(
     lease: &RunLease,
     checkpoint: Checkpoint,
     sources: &[MemberId],
-) -> Result<(), String> {
+) -> Result<Checkpoint, String> {
     let run = lease.key;
     let wanted = Wanted::new(run.task, checkpoint.digest, checkpoint.size_bytes).also_from(sources.iter().copied());
     let mut why = "no reachable custodian stores the previous checkpoint".to_owned();
 
     for source in sources {
         for _ in 0..FETCH_TRIES {
-            let Err(error) = service.fetcher.fetch_wanted(lease.origin, *source, &wanted).await else {
-                let store = service.fetcher.store().clone();
-                return blocking(move || store.pin(PinOwner::Run(run), [checkpoint.digest], [])).await;
+            let error = match service.fetcher.fetch_plain(lease.origin, *source, &wanted).await {
+                Ok((_, digest)) => {
+                    let store = service.fetcher.store().clone();
+                    blocking(move || store.pin(PinOwner::Run(run), [digest], [])).await?;
+                    return Ok(Checkpoint { digest, ..checkpoint });
+                }
+                Err(error) => error,
             };
 
             why = error.to_string();
@@ -171,10 +175,13 @@ impl TaskCheckpoints {
 
         // Before a resumed task's first checkpoint come those of its source.
         let source = source.map(|source| source.task);
-        let previous = self.predecessor([run.task].into_iter().chain(source), found)?.map(to_earlier);
-        if previous.is_none() {
-            return Ok(());
+        let Some(mut previous) = self.predecessor([run.task].into_iter().chain(source), found)? else { return Ok(()) };
+
+        // An adopter that has run the task knows the digest, which its record must not have.
+        if let Some(key) = self.peers.negotiation.read_model().key_for(self.peers.mesh.me(), run.task) {
+            previous.digest = key.encrypted_name(&previous.digest);
         }
+        let previous = Some(to_earlier(previous));
 
         let fallback = Fallback { run: run.fence, sequence: found.sequence, at: found.at, previous, failure: None };
         let noted = self.peers.negotiation.update(move |machine, now| machine.note_fallback(now, run, fallback));
@@ -200,8 +207,8 @@ impl TaskCheckpoints {
 
     async fn detour(&self, task: &TaskEntry, previous: Checkpoint) -> Result<Detour, String> {
         let id = task.record.task;
-        let digest = previous.digest;
         let mut detour = Detour { previous, sources: Vec::new() };
+        let digest = self.fetcher.store().plain_digest(id, previous.digest);
         let keeps = |task| self.kept(task).is_ok_and(|kept| kept.iter().any(|one| one.digest == digest));
 
         // Only the origin has checked that the task may read its source's checkpoints.
@@ -213,7 +220,7 @@ impl TaskCheckpoints {
             detour.sources.push(self.peers.mesh.me());
 
             let _lock = self.records_lock.lock().await;
-            self.note_start(id, previous).await?;
+            self.note_start(id, Checkpoint { digest, ..previous }).await?;
         }
         Ok(detour)
     }

@@ -196,6 +196,9 @@ impl TaskCheckpoints {
         reader: MemberId,
     ) -> bool {
         let mesh = &self.peers.mesh;
+        let read_model = self.peers.negotiation.read_model();
+        let digests = digests.into_iter().map(|digest| read_model.name_for(provider, task, digest)).collect();
+
         mesh.is_connected(provider)
             && matches!(mesh.call(SHARE, provider, &Share { task, digests, reader }).await, Ok(true))
     }
@@ -206,7 +209,7 @@ impl TaskCheckpoints {
         let is_member = self.peers.members.load().contains_key(&reader);
 
         blocking(move || -> io::Result<bool> {
-            for digest in digests {
+            for digest in digests.into_iter().map(|name| store.plain_digest(task, name)) {
                 if !is_member || !store.is_kept_for(from, task, &digest) {
                     return Ok(false);
                 }

@@ -29,6 +29,7 @@ pub(crate) use resume::{DIGEST_VARIABLE as RESUMED_DIGEST_VARIABLE, ResumeSource
 use crate::records::copies::{COPIES, CopyState};
 use crate::records::{TaskRecords, TaskRecordsError};
 use crate::run_peers::{RunPeers, VERSION};
+use adapter_files::sealed::is_encrypted_name;
 use async_trait::async_trait;
 use consensus_core::negotiation::{Attempt, RunNote};
 use cpi::ids::{Fence, MemberId, TaskId};
@@ -38,7 +39,7 @@ use futures::stream::FuturesUnordered;
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::checkpoint::TaskCheckpointView;
 use node_api::time::rfc3339;
-use node_artifacts::ArtifactFetcher;
+use node_artifacts::{ArtifactFetcher, TaskKeys as _};
 use node_membership::known::KnownMembers;
 use node_mesh::{Codec, Endpoint};
 use node_runs::channel::RunLease;
@@ -186,7 +187,10 @@ impl TaskCheckpoints {
                 true => tokio::time::timeout(STRAGGLER_WAIT, requests.next()).await.ok().flatten(),
                 false => requests.next().await,
             };
-            let Some((member, response)) = next else { return records };
+            let Some((member, response)) = next else {
+                self.resolve_names(task, &mut records);
+                return records;
+            };
             if let Some((record, theirs)) = response {
                 records.insert(member, record);
                 custodians.update(theirs);
@@ -194,11 +198,33 @@ impl TaskCheckpoints {
         }
     }
 
+    /// Replaces the encrypted names in `records` of the checkpoints whose digests this node knows.
+    fn resolve_names(&self, task: TaskId, records: &mut BTreeMap<MemberId, CheckpointRecord>) {
+        let Some(key) = self.peers.negotiation.read_model().key(task) else { return };
+        let named = records.values_mut().flat_map(CheckpointRecord::checkpoints_mut).map(|it| it.digest);
+        let plain = named.map(|name| self.fetcher.store().plain_digest(task, name)).filter(|it| !is_encrypted_name(it));
+        let digests: BTreeMap<_, _> = plain.map(|digest| (key.encrypted_name(&digest), digest)).collect();
+
+        for checkpoint in records.values_mut().flat_map(CheckpointRecord::checkpoints_mut) {
+            checkpoint.digest = digests.get(&checkpoint.digest).copied().unwrap_or(checkpoint.digest);
+        }
+    }
+
+    /// A checkpoint under the name by which `member` may know it.
+    pub(crate) fn named_for(&self, member: MemberId, task: TaskId, checkpoint: Checkpoint) -> Checkpoint {
+        let digest = self.peers.negotiation.read_model().name_for(member, task, checkpoint.digest);
+        Checkpoint { digest, ..checkpoint }
+    }
+
     /// Logs a note, and sends it to each of `members` until the task's holder has it.
     async fn note(&self, run: Attempt, members: impl IntoIterator<Item = MemberId>, note: RunNote) {
         tracing::info!(task_id = %run.task, fence = %run.fence, ?note, "checkpoint event");
         for member in members {
-            if self.call::<bool>(member, Request::Note { run, note: note.clone() }).await == Some(true) {
+            let mut note = note.clone();
+            let (RunNote::Checkpoint(text) | RunNote::Waiting(Reason { detail: text, .. })) = &mut note;
+            *text = self.peers.negotiation.read_model().text_for(member, run.task, text);
+
+            if self.call::<bool>(member, Request::Note { run, note }).await == Some(true) {
                 return;
             }
         }

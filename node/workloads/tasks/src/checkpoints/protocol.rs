@@ -112,6 +112,10 @@ impl CheckpointRecord {
         }
     }
 
+    pub fn checkpoints_mut(&mut self) -> impl Iterator<Item = &mut Checkpoint> {
+        [&mut self.stored, &mut self.latest, &mut self.saved].into_iter().flatten()
+    }
+
     /// Whether `checkpoint` is newer than the stored one.
     pub fn wants(&self, checkpoint: Checkpoint) -> bool {
         position(self.stored) < position(checkpoint)

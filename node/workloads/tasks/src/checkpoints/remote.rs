@@ -261,6 +261,9 @@ impl<'a> Copier<'a> {
 /// `None` if there is no valid response.
 async fn send(service: &TaskCheckpoints, to: MemberId, offer: Offer) -> Option<OfferReply> {
     let peers = &service.peers;
+    let named = |checkpoint| service.named_for(to, offer.run.task, checkpoint);
+    let offer = Offer { checkpoint: named(offer.checkpoint), newest: named(offer.newest), ..offer };
+
     let reply = peers.mesh.call(OFFER.timeout(peers.timeout_for(to)), to, &offer).await;
     reply.inspect_err(|error| tracing::debug!(member = %to, %error, "failed to offer a checkpoint")).ok()
 }

@@ -53,6 +53,7 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
             records.extend(response.map(|(record, _)| (member, record)));
         }
         waits_for_all = true;
+        service.resolve_names(run.task, &mut records);
         for (member, record) in &mut records {
             record.stored = record.stored.filter(|stored| !unusable.contains(&(*member, *stored)));
         }
@@ -94,11 +95,12 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
                 let wanted = Wanted::new(run.task, found.digest, found.size_bytes).also_from(sources.iter().copied());
                 let mut outage = None;
                 for source in sources {
-                    let fetch = service.fetcher.fetch_wanted(lease.origin, source, &wanted);
+                    let fetch = service.fetcher.fetch_plain(lease.origin, source, &wanted);
                     let (asked, fetched) = (Instant::now(), fetch.await);
                     begun += asked.elapsed().saturating_sub(STALLED_FETCH_MAX);
                     match fetched {
-                        Ok(_) => {
+                        Ok((_, digest)) => {
+                            let found = Checkpoint { digest, ..found };
                             let store = service.fetcher.store().clone();
                             blocking(move || store.pin(PinOwner::Run(run), [found.digest], []))
                                 .await

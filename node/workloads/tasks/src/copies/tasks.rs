@@ -221,7 +221,7 @@ impl TaskFiles {
         Ok(Some(Holding {
             has_inputs,
             has_outputs: !is_deleted && has_all_outputs && !lock(&self.copying).contains(&task),
-            checkpoint: checkpoint.filter(|_| !is_deleted),
+            checkpoint: checkpoint.filter(|_| !is_deleted).map(|it| self.checkpoints.named_for(from, task, it)),
             has_failed: lock(&self.failed).contains(&task) || self.is_excluded(task)?,
             received_bytes: self.records().copy_state(task)?.received_bytes,
             has_expired: !has_any_output || self.records().expired_at_ms(task)?.is_some(),

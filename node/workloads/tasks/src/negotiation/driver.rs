@@ -271,7 +271,8 @@ impl Driver {
                 return false;
             }
             LoopEvent::Message(incoming) => self.message(incoming),
-            LoopEvent::Custody(from, message) => {
+            LoopEvent::Custody(from, mut message) => {
+                self.read_model.decrypt_custody(&mut message);
                 self.replicas.received(Instant::now(), from, &message);
                 self.input(Input::Custody { from, message });
             }

@@ -14,6 +14,7 @@ use super::results::ResultFetcher;
 use super::traces::Traces;
 use super::undecided::Undecided;
 use super::views::NegotiationGauges;
+use crate::privacy::KeyRing;
 use crate::pseudonyms::Pseudonyms;
 use crate::records::{TaskRecords, TaskRecordsError};
 use arc_swap::ArcSwap;
@@ -107,6 +108,14 @@ pub fn start_prepared(
     let read_model = Arc::new(TaskReadModel::new(parts.records.clone()));
     read_model.restore_index()?;
     read_model.restore_leases(&restored.leases);
+
+    let rows = parts.records.records();
+    let keys = KeyRing::open(parts.me, rows.clone(), Arc::clone(&parts.signing_key), parts.members.clone())?;
+    let keys = read_model.set_keys(keys);
+    let mut shares = consensus_store::RecordBatch::default();
+    restored.tasks.iter().for_each(|task| keys.keep_share(&mut shares, &task.record));
+    drop(rows.commit(shares));
+
     for task in &restored.tasks {
         read_model.restore(&task.record, &task.custody)?;
         if let Err(error) = task.record.read() {

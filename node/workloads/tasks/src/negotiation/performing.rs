@@ -30,10 +30,13 @@ impl Driver {
                     self.machine.handle(self.now(), Input::Message { from: self.me, message });
                     continue;
                 }
-                match self.machine.poll_notice() {
-                    Some((to, notice)) if to == self.me => self.machine.handle_notice(self.now(), to, notice),
-                    Some((to, notice)) => send_notice(self.peers.as_ref(), to, &notice),
-                    None => return,
+
+                let Some((to, mut notice)) = self.machine.poll_notice() else { return };
+                self.read_model.encrypt_notice(to, &mut notice);
+                if to == self.me {
+                    self.machine.handle_notice(self.now(), to, notice);
+                } else {
+                    send_notice(self.peers.as_ref(), to, &notice);
                 }
                 continue;
             };
@@ -48,7 +51,8 @@ impl Driver {
                     Some(after) => self.held.push(after, to, message),
                     None => self.send(to, message),
                 },
-                Action::Custody { to, message, after } => {
+                Action::Custody { to, mut message, after } => {
+                    self.read_model.encrypt_custody(&mut message);
                     self.custody.push(to, *message, after.filter(|after| *after > self.synced));
                 }
                 Action::Load { task } => {
@@ -89,7 +93,8 @@ impl Driver {
         }
     }
 
-    pub(super) fn send(&mut self, to: MemberId, message: Message) {
+    pub(super) fn send(&mut self, to: MemberId, mut message: Message) {
+        self.read_model.encrypt_message(to, &mut message);
         match &message {
             Message::Bound(run) => self.undecided.bound(run.task),
             Message::Release(run) => drop(self.statements.take_offer(to, *run)),
@@ -125,6 +130,7 @@ impl Driver {
         let now = self.now().mono;
         let at = |until: Monotonic| Instant::now() + Duration::from_millis(until.since_ms(now));
         let lease = |grant: RunGrant| {
+            let opened = grant.is_outline.then(|| self.records.run_document(grant.attempt)).flatten();
             Box::new(RunLease {
                 key: grant.attempt,
                 trace: self.traces.of(grant.attempt.task),
@@ -135,7 +141,8 @@ impl Driver {
                 class: grant.target.class.to_string(),
                 variant: grant.target.variant,
                 need: grant.quantity,
-                document: grant.document,
+                is_outline: grant.is_outline && opened.is_none(),
+                document: opened.unwrap_or(grant.document),
                 job: grant.job,
                 lease_ttl_ms: grant.lease_ttl_ms,
                 freeze_on_lapse: grant.freeze_on_lapse,
@@ -187,6 +194,7 @@ impl Driver {
         let mut batch = RecordBatch::default();
         TaskRecords::put_all(&mut batch, &records);
         self.statements.write(&mut batch);
+        self.read_model.keys().inspect(|keys| keys.keep_shares(&mut batch, &records));
         self.read_model.summarise(&mut batch, &records);
         if let Some(hook) = &self.records.write_hook {
             hook(&records, &mut batch);

@@ -18,10 +18,12 @@ use super::labels::{Labels, provider_of};
 use super::summary::{advance, follow};
 use crate::copies::Repairs;
 use crate::deferred::DeferredTasks;
+use crate::privacy::KeyRing;
 use crate::records::{Summary, TaskRecords, TaskRecordsError};
 use consensus_base::shared::Shared;
 use consensus_base::time::Timestamp;
 use consensus_core::custody::{CustodyRecord, Durability};
+use consensus_core::negotiation::recovery::TaskCopy;
 use consensus_core::negotiation::{Attempt, Decision, EndedRun, LeaseRecord, Record, TaskEvent, TaskRecord, TaskState};
 use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
@@ -154,6 +156,7 @@ pub struct TaskReadModel {
     records: TaskRecords,
     deferred: Shared<DeferredTasks>,
     repairs: Repairs,
+    keys: std::sync::OnceLock<KeyRing>,
     retention: Shared<crate::service::retention::RetentionState>,
     watchers: Shared<broadcast::Sender<(u64, Arc<TaskEvent>)>>,
 }
@@ -167,7 +170,7 @@ impl TaskReadModel {
         let watchers = Shared::new(broadcast::channel(WATCHERS_LAG_MAX).0);
         let inner = Shared::new(RwLock::new(inner));
         let retention = Shared::new(Default::default());
-        Self { inner, records, deferred, repairs: Repairs::default(), retention, watchers }
+        Self { inner, records, deferred, repairs: Repairs::default(), keys: Default::default(), retention, watchers }
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner> {
@@ -181,6 +184,15 @@ impl TaskReadModel {
     /// The underlying records.
     pub fn records(&self) -> &TaskRecords {
         &self.records
+    }
+
+    /// Only the first call counts. The negotiation makes it when it starts.
+    pub(crate) fn set_keys(&self, keys: KeyRing) -> &KeyRing {
+        self.keys.get_or_init(|| keys)
+    }
+
+    pub(crate) fn keys(&self) -> Option<&KeyRing> {
+        self.keys.get()
     }
 
     /// Builds the index of stored tasks. Call once at startup. Blocking.
@@ -610,6 +622,26 @@ impl TaskReadModel {
             inner.kept_index.remove(id, task.summary.state);
             inner.kept.remove(&id);
         }
+        Ok(())
+    }
+
+    /// Replaces the record of an ended task of this origin. Durable on return.
+    pub(crate) async fn replace_record(&self, record: TaskRecord) -> Result<(), TaskRecordsError> {
+        self.records.put_ended_record(&record).await?;
+        self.write().tasks.entry(record.task).and_modify(|task| task.record = Arc::new(record));
+        Ok(())
+    }
+
+    /// Replaces all rows of an ended task of another origin. Durable on return. Blocking.
+    pub(crate) fn replace_ended(&self, copy: TaskCopy) -> Result<(), TaskRecordsError> {
+        let id = copy.record.task;
+        let mut summary = self.records.summary(id)?.unwrap_or_default();
+        summary.reason = copy.custody.end.as_ref().and_then(|end| end.reason.clone());
+        self.records.replace_ended(copy, &summary)?;
+
+        let mut inner = self.write();
+        inner.tasks.remove(&id);
+        inner.summaries.remove(&id);
         Ok(())
     }
 

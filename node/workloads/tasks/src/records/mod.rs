@@ -23,6 +23,7 @@ mod usage;
 pub use rows::idempotency_row;
 
 use crate::observer::RunObserver;
+use crate::privacy::RUN_DOCUMENTS;
 use consensus_base::codec::CodecError;
 use consensus_base::time::Timestamp;
 use consensus_core::admission::RunKind;
@@ -185,11 +186,23 @@ impl TaskRecords {
             Record::Decision(decision) => DECISIONS.put(batch, &(decision.task, decision.fence), decision),
             Record::Stay(stay) => STAYS.put(batch, &stay_key(stay), stay),
             Record::Lease(lease) => LEASES.put(batch, &(lease.attempt.task, lease.attempt.fence), lease),
-            Record::LeaseSettled(attempt) => LEASES.delete(batch, &(attempt.task, attempt.fence)),
+            Record::LeaseSettled(attempt) => {
+                LEASES.delete(batch, &(attempt.task, attempt.fence));
+                RUN_DOCUMENTS.delete(batch, &(attempt.task, attempt.fence));
+            }
             Record::AllowedCustodians(origin, members) => Self::put_allowed(batch, *origin, members.as_ref()),
             Record::KeptServers(task, gang) => WAITING_GANGS.set(batch, task, gang.as_deref()),
             Record::EndedRun(run) => ENDED_RUNS.put(batch, &(run.task, run.fence), run),
         }
+    }
+
+    /// The whole document of a lease that has an outline, once it has arrived. If it is unreadable, it is fetched again.
+    pub(crate) fn run_document(&self, run: Attempt) -> Option<bytes::Bytes> {
+        RUN_DOCUMENTS.get(&self.records, &(run.task, run.fence)).ok()?.map(Into::into)
+    }
+
+    pub(crate) fn is_open(&self, task: TaskId) -> Result<bool, StoreError> {
+        OPEN.contains(&self.records, &task)
     }
 
     /// Adds a task's summary to a batch.

@@ -5,6 +5,7 @@
 use super::rows::{CUSTODY, KEPT, LEASES, TOMBSTONES};
 use super::{TaskRecords, TaskRecordsError};
 use crate::negotiation::TaskReadModel;
+use crate::privacy::OriginSecret;
 use consensus_base::time::Timestamp;
 use consensus_core::negotiation::recovery::{TaskCopy, UNVERIFIED_OWNER};
 use consensus_core::negotiation::{LeaseRecord, Record, read_document};
@@ -102,6 +103,7 @@ impl TaskRecords {
 
     fn page(&self, me: MemberId, to: MemberId, request: &Request, dictionary: &Dictionary) -> Result<Page, Failure> {
         let mut page = Page::default();
+        let secret = OriginSecret::stored(&self.records)?;
         match request.after {
             Cursor::Task(after) => {
                 page.next = Some(Cursor::Lease(None));
@@ -117,10 +119,15 @@ impl TaskRecords {
                         && custody.is_seated(me)
                         && let Some(mut copy) = self.copy_of(task)?
                     {
-                        if custody.origin == to || custody.is_seated(to) {
+                        let is_custodian = custody.origin == to || custody.is_seated(to);
+                        if is_custodian {
                             copy.events =
                                 self.events(task, custody.events.saturating_sub(EVENTS_MAX), EVENTS_MAX as usize)?;
-                        } else {
+                        }
+
+                        // Without the secret, this node has no private task.
+                        secret.iter().for_each(|secret| secret.encrypt_copy(me, &mut copy));
+                        if !is_custodian {
                             copy.restrict_to_provider();
                         }
                         page.push(copy)?;
@@ -135,6 +142,7 @@ impl TaskRecords {
                     let (key, lease) = row?;
                     page.next = Some(Cursor::Lease(Some(key)));
                     if lease.origin == to
+                        && let Some(lease) = self.with_whole_document(lease)
                         && let Some(copy) = TaskCopy::of_lease(me, &lease, dictionary)
                     {
                         page.push(copy)?;
@@ -146,6 +154,14 @@ impl TaskRecords {
             }
         }
         Ok(page)
+    }
+
+    /// `None` if this provider has only the outline. An ended lease has no document.
+    fn with_whole_document(&self, lease: LeaseRecord) -> Option<LeaseRecord> {
+        if !lease.facts.profile.is_outline || lease.document.is_empty() {
+            return Some(lease);
+        }
+        Some(LeaseRecord { document: self.run_document(lease.attempt)?, ..lease })
     }
 
     pub(super) fn copy_of(&self, task: TaskId) -> Result<Option<TaskCopy>, TaskRecordsError> {
@@ -170,10 +186,12 @@ impl TaskRecords {
         is_running: bool,
     ) -> Result<(u64, u64), Failure> {
         let (me, mut next, mut staged, mut invalid) = (mesh.me(), Some(Cursor::Task(None)), 0, 0);
+        let secret = OriginSecret::load(&self.records, key)?;
         while let Some(after) = next {
             let page = mesh.call(COPIES, from, &Request { since, after }).await?;
             let mut batch = RecordBatch::default();
-            for copy in page.copies {
+            for mut copy in page.copies {
+                secret.decrypt_copy(me, &mut copy);
                 let Some(copy) = copy.checked(from, me, key) else {
                     invalid += 1;
                     continue;

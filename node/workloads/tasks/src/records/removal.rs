@@ -5,7 +5,9 @@ use super::rows::*;
 use super::{Repeated, TaskRecords, TaskRecordsError};
 use consensus_base::time::Timestamp;
 use consensus_core::custody::CustodyRecord;
+use consensus_core::negotiation::Record;
 use consensus_core::negotiation::TaskRecord;
+use consensus_core::negotiation::recovery::TaskCopy;
 use consensus_store::{RecordBatch, Records};
 use cpi::ids::{ContentDigest, TaskId};
 use node_storage::{Key, Table};
@@ -59,6 +61,25 @@ impl TaskRecords {
         Ok(())
     }
 
+    pub(crate) async fn put_ended_record(&self, record: &TaskRecord) -> Result<(), TaskRecordsError> {
+        Ok(TASKS.store(&self.records, &record.task, record).await?)
+    }
+
+    /// Replaces a custodian's rows of an ended task, and keeps the time at which its files expired. Blocking.
+    pub(crate) fn replace_ended(&self, copy: TaskCopy, summary: &super::Summary) -> Result<(), TaskRecordsError> {
+        let id = copy.record.task;
+        let expired_at_ms = self.expired_at_ms(id)?;
+        let mut batch = RecordBatch::default();
+        Self::delete_rows(&mut batch, &id, Some(&self.records));
+
+        Self::put(&mut batch, &Record::Kept(copy.record.into()));
+        copy.events.into_iter().for_each(|event| Self::put(&mut batch, &Record::Event(event.into())));
+        Self::put(&mut batch, &Record::Custody(copy.custody.into()));
+        Self::put_summary(&mut batch, id, summary);
+        super::copies::EXPIRED.set(&mut batch, &id, expired_at_ms.as_ref());
+        Ok(self.records.write_blocking(batch)?)
+    }
+
     /// Adds an idempotency key that no task's record refers to. [`Self::forget_keys`] removes it.
     pub(crate) fn put_expiring_key(
         batch: &mut RecordBatch,
@@ -80,6 +101,7 @@ impl TaskRecords {
         super::labels::LABELS.delete(batch, id);
         OPEN.delete(batch, id);
         KEPT.delete(batch, id);
+        crate::privacy::SHARES.delete(batch, id);
         CHECKPOINTS.delete(batch, id);
         HISTORY.delete(batch, id);
         super::copies::COPIES.delete(batch, id);

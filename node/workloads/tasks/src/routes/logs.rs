@@ -185,6 +185,7 @@ pub async fn logs(
 ) -> Result<Response, ApiError> {
     let task = task_id(&id)?;
     let which = query.stream.as_deref().map_or(Ok(LogStream::Stdout), stream_of)?;
+    service.check_logs_are_plain(task)?;
     let status = service.get(task)?;
     let (is_over, follows) = (is_ended(&status.state), query.follow || wants_stream(&headers));
     // A read that starts during a run must keep its place when the run ends.
@@ -274,11 +275,36 @@ pub async fn log_sizes(
     Query(query): Query<RunQuery>,
 ) -> Result<Json<LogSizes>, ApiError> {
     let task = task_id(&id)?;
+    service.check_logs_are_plain(task)?;
     let rank = service.log_rank(task, query.rank)?;
     Ok(Json(match rank {
         Some(rank) => service.rank_log_sizes(task, query.run, rank).await?,
         None => service.log_sizes(task, query.run).await?,
     }))
+}
+
+/// Selects a log and a position in it.
+#[derive(Debug, Clone, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct EncryptedLogQuery {
+    /// `stdout` or `stderr`.
+    pub stream: String,
+    /// Byte offset in the plain log. Default 0.
+    #[serde(default)]
+    pub offset: u64,
+}
+
+/// At a custodian, returns the next piece of the active run's log, encrypted with the key of the task's ticket.
+#[utoipa::path(get, path = "/v1/tasks/{id}/logs:encrypted", tag = "tasks",
+    params(("id" = String, Path, description = "The task's id"), EncryptedLogQuery),
+    responses((status = 200, description = "One frame, or none if there is nothing new", body = LogEvent)))]
+pub async fn encrypted_log(
+    Service(service): Service<Arc<TaskService>>,
+    Path(id): Path<String>,
+    Query(query): Query<EncryptedLogQuery>,
+) -> Result<Json<LogEvent>, ApiError> {
+    Ok(Json(service.encrypted_log(task_id(&id)?, stream_of(&query.stream)?, query.offset).await?))
 }
 
 /// Reads the piece that follows `piece` in the same run.

@@ -77,6 +77,7 @@ pub async fn merged_logs(
     Query(query): Query<MergedQuery>,
 ) -> Result<Response, ApiError> {
     let task = task_id(&id)?;
+    service.check_logs_are_plain(task)?;
     let only = query.stream.as_deref().map(stream_of).transpose()?;
     let wanted = STREAMS.map(|stream: LogStream| only.is_none_or(|only| only == stream));
     let (follows, resumed) = (query.follow || wants_stream(&headers), position_of(&headers)?);

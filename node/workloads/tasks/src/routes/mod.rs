@@ -67,6 +67,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         reports::run_reports => Task(Outputs),
         logs::logs => Task(Logs),
         logs::log_sizes => Task(Logs),
+        logs::encrypted_log => Task(Logs),
         merged_logs::merged_logs => Task(Logs),
         storage::storage => Region(Catalog),
         storage::largest => AnyProject(View),

@@ -27,6 +27,11 @@ pub trait DatasetCatalogue: Send + Sync {
     /// Records that `task` has outputs that become datasets. Durable on return.
     async fn expect_outputs(&self, task: TaskId) -> Result<(), Reason>;
 
+    /// Adds the outputs of tasks that have just succeeded as versions.
+    async fn settle_outputs(&self) -> Result<(), Reason> {
+        Ok(())
+    }
+
     /// Whether no region stores the latest version any more.
     fn is_lost(&self, _project: &str, _dataset: &DatasetRef) -> Result<bool, Reason> {
         Ok(false)

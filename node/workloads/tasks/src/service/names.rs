@@ -173,6 +173,8 @@ impl TaskService {
         let name = &dataset.name;
         let absent = || TaskError::Unnamed(format!("no project that you can use here has the dataset {dataset}"));
 
+        self.catalogue()?.settle_outputs().await.map_err(TaskError::Refused)?;
+
         let records = self.read_model().records();
         let mut projects = records.projects_with_dataset(name)?;
         projects.retain(|project| (scope.has_project)(project));

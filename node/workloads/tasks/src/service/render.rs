@@ -5,7 +5,8 @@ use super::outputs::{file_view, missing, outputs_view};
 use crate::negotiation::TaskEntry;
 use crate::negotiation::copies::{has_large_inputs, uploaded_inputs};
 use adapter_files::log::is_stream;
-use consensus_core::negotiation::{Actor, EndedRun, EventKind, TaskEvent, TaskState, read_document};
+use adapter_files::sealed::has_tokens;
+use consensus_core::negotiation::{Actor, EndedRun, EventKind, FileRef, TaskEvent, TaskState, read_document};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobOptions;
@@ -21,6 +22,7 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
     let submitted = document.as_ref().ok().and_then(|spec| submission_time(record.task, spec));
     let (name, declared, job) = document.map(|it| (it.spec.name, it.spec.outputs, it.job)).unwrap_or_default();
     let returned = declared.iter().enumerate().filter(|(index, _)| !job.is_dataset_output(*index));
+    let returned = returned.filter(|_| !record.admission.privacy.is_outline());
     let returned: Vec<_> = returned.map(|(_, output)| output.clone()).collect();
     let place = custody.binding.as_ref().map(|binding| PlaceView {
         region: members.region(binding.provider),
@@ -143,6 +145,9 @@ fn with_volumes(mut reason: ReasonView, job: &JobOptions) -> ReasonView {
 }
 
 fn run_view(run: &EndedRun, members: &KnownMembers) -> RunView {
+    // Only a client with the task's key can tell which encrypted files are the streams.
+    let is_shown = |log: &&FileRef| is_stream(&log.path) || has_tokens(&log.path);
+
     RunView {
         run: run.run,
         fence: run.fence.to_string(),
@@ -151,7 +156,7 @@ fn run_view(run: &EndedRun, members: &KnownMembers) -> RunView {
         signal: run.signal,
         reason: run.reason.as_ref().map(Into::into),
         ended_at: rfc3339(run.at),
-        logs: run.logs.as_ref().map(|logs| logs.iter().filter(|log| is_stream(&log.path)).map(file_view).collect()),
+        logs: run.logs.as_ref().map(|logs| logs.iter().filter(is_shown).map(file_view).collect()),
     }
 }
 

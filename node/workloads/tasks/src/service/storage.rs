@@ -62,6 +62,9 @@ fn conflict(detail: String, hint: &str) -> ApiError {
 pub fn chunk_project(tasks: &TaskReadModel, me: MemberId, id: TaskId) -> Option<String> {
     let task = tasks.task(id).ok()??;
     let (origin, project) = (task.custody.origin, Owner::parse(&task.record.principal).project);
+
+    // Encrypted chunks are equal only within a project, whose name differs in each outline.
+    let project = if task.record.admission.privacy.is_outline() { "" } else { project };
     Some(if origin == me { project.to_owned() } else { format!("{origin}/{project}") })
 }
 

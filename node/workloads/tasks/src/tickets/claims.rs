@@ -20,7 +20,7 @@ const TICKET_BYTES_MAX: usize = 1024;
 pub struct Claims {
     pub task: TaskId,
     pub origin: MemberId,
-    /// The user's name at the origin.
+    /// The user's name at the origin, encrypted with the task's key.
     pub user: String,
     /// The public id of the token or session that requested the ticket; `None` for the node's API key.
     pub token: Option<String>,

@@ -21,6 +21,7 @@ use node_api::access::{Owner, Permissions};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::TaskView;
 use node_api::tasks::ticket::{CustodianView, TicketView};
+use node_artifacts::TaskKeys as _;
 use node_http::authenticate::Authority;
 use node_http::caller::Caller;
 use node_http::ticket::{Ticket, TicketAuthority};
@@ -71,10 +72,11 @@ impl Tickets {
             return Err(ApiError::new(Code::Conflict, detail).hint("Send the request there."));
         }
         let held = caller.rights().in_project(Owner::parse(&task.record.principal).project);
+        let key = self.tasks.read_model().key(id);
         let claims = Claims {
             task: id,
             origin: me,
-            user: caller.user().to_owned(),
+            user: key.as_ref().map_or_else(|| caller.user().to_owned(), |key| key.encrypt_text(caller.user())),
             token: caller.credential().map(|credential| credential.id.clone()),
             permissions: held & Permissions::from_iter([View, Cancel, Logs, Outputs]),
             expires_s: now_ms().div_ceil(1000) + self.ttl_s,
@@ -87,6 +89,7 @@ impl Tickets {
         let custodians = futures::future::join_all(custodians);
         Ok(TicketView {
             ticket: claims.sign(&parts.federation.id, &parts.signing_key),
+            key: key.filter(|_| held.has(Logs) && held.has(Outputs)).map(|key| key.to_text()),
             task: id.to_string(),
             origin,
             permissions: claims.permissions,
@@ -127,7 +130,9 @@ impl Tickets {
     }
 
     fn principal(&self, claims: &Claims) -> String {
-        self.tasks.ticket_holder(&claims.user, claims.origin)
+        let key = self.tasks.read_model().key(claims.task).filter(|_| claims.origin == self.tasks.parts.mesh.me());
+        let user = key.map_or_else(|| claims.user.clone(), |key| key.decrypt_text(&claims.user));
+        self.tasks.ticket_holder(&user, claims.origin)
     }
 
     fn verify(&self, ticket: &str) -> Result<Claims, ApiError> {

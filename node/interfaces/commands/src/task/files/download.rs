@@ -1,6 +1,7 @@
 //! Downloads the outputs of a task into a folder, or one of them to standard output.
 
 use super::baseline::merge_into;
+use super::bundles::{bundle_name, mark_archives, receive_bundle};
 use super::names::Names;
 use super::partial::{self, Download, Downloaded};
 use super::reuse::LocalFiles;
@@ -88,8 +89,12 @@ pub(crate) async fn fetch_outputs_since(
 ) -> Result<(), CliError> {
     check_target(target)?;
     let task = client.get_as::<TaskView>(&format!("/v1/tasks/{}", encode(id)), Vec::new()).await?;
-    let page = arrived_outputs(client, output, id, target).await?;
-    if page.items.is_empty() {
+    let mut items = arrived_outputs(client, output, id, target).await?.items.clone();
+    if items.iter().any(|item| bundle_name(item).is_some()) {
+        client.task_key()?;
+        mark_archives(client, id, &mut items).await?;
+    }
+    if items.is_empty() {
         if task.state != "succeeded" {
             let state = &task.state;
             let advice = match task.checkpoint {
@@ -104,7 +109,7 @@ pub(crate) async fn fetch_outputs_since(
         }
     }
 
-    let fetch = || fetch_selected(client, output, id, &page.items, name, target, submitted);
+    let fetch = || fetch_selected(client, output, id, &items, name, target, submitted);
     let fetched = match is_stdout(target) {
         true => fetch().await,
         false => {
@@ -240,8 +245,13 @@ fn report_conflicts(output: &Output, conflicts: &[(PathBuf, PathBuf)]) {
 }
 
 async fn print_whole(client: &Client, item: &ArtifactView) -> Result<(), CliError> {
-    let chunks = chunks_to_verify(client, item).await?;
-    match receive(client, item, &chunks, &ProgressBar::hidden(), print).await {
+    let bar = ProgressBar::hidden();
+    let printed = match bundle_name(item) {
+        Some(name) => receive_bundle(client, name, &std::env::temp_dir(), &bar, print).await,
+        None => receive(client, item, &chunks_to_verify(client, item).await?, &bar, print).await,
+    };
+
+    match printed {
         // Another custodian would print the beginning again.
         Err(error @ (CliError::Connect { .. } | CliError::TimedOut { .. })) => {
             Err(CliError::failed(Exit::Unavailable, &error))
@@ -341,6 +351,11 @@ async fn save_all(
 
 async fn save_one(client: &Client, output: &Output, job: Save, bar: &ProgressBar) -> Result<Option<String>, CliError> {
     let item = job.item.clone();
+    if let Some(name) = bundle_name(&item) {
+        let folder = job.folder.clone();
+        return receive_bundle(client, name, &folder, bar, move |content| job.run(Received::Stream(content))).await;
+    }
+
     let chunks = chunks_to_verify(client, &item).await?;
 
     match download_whole(client, output, &item, &chunks, &job.folder, bar).await? {

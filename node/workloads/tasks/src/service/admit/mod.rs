@@ -131,6 +131,7 @@ impl TaskService {
             restrictions: confinement.restrictions.clone(),
             quote: quoting::quote_of(&candidate, &prices),
             min_release: Release::required_by(spec),
+            privacy: consensus_core::privacy::Privacy::Private,
         };
         wishes.min_release = record.min_release;
         Ok(AdmittedTask { record, document, need, least_need, wishes, prices, inherited, confinement })

@@ -10,6 +10,7 @@
 
 mod exclusion;
 mod receiver;
+mod reencryption;
 mod sender;
 
 pub use exclusion::is_excluded;
@@ -132,6 +133,9 @@ impl TaskService {
             }
         };
         background::spawn("policy_cascades", stop.clone().run_until_cancelled_owned(cascades));
+
+        let replacements = Arc::clone(self).replace_readable_copies();
+        background::spawn_finite("readable_copies", stop.clone().run_until_cancelled_owned(replacements));
 
         let marks = Arc::clone(self).restore_marks();
         background::spawn_finite("restore_marks", stop.clone().run_until_cancelled_owned(marks));

@@ -147,6 +147,9 @@ impl TaskService {
             request.missing = self.bring_home(&task, member).await?;
             request.cached.extend(store.artifacts_of(id));
         }
+
+        request.missing = self.read_model().names_for(member, id, request.missing);
+        request.cached = self.read_model().names_for(member, id, request.cached);
         request.cached.truncate(CACHED_MAX);
 
         Ok(match mesh.call(REMOVE, member, &request).await {
@@ -164,7 +167,7 @@ impl TaskService {
     }
 
     /// Starts to fetch the files of a task that this node lacks, and returns their digests.
-    async fn bring_home(&self, task: &TaskEntry, from: MemberId) -> Result<Vec<ContentDigest>, RepairError> {
+    pub(super) async fn bring_home(&self, task: &TaskEntry, from: MemberId) -> Result<Vec<ContentDigest>, RepairError> {
         let id = task.record.task;
         let store = &self.parts.store;
         let records = self.read_model().records();

@@ -1,4 +1,4 @@
-//! Copies the logs of active runs to their task's origin and holder, so that they outlive a lost provider.
+//! Copies the logs of active runs to their task's origin, so that they outlive a lost provider.
 //!
 //! Whatever a reader receives is added to the copy, and a background task reads the rest. A copy is deleted when the
 //! run's own logs have been collected, and otherwise with the task's results.
@@ -152,7 +152,7 @@ impl TaskService {
         for custody in self.read_model().running() {
             // After an adoption, the holder may be the provider itself.
             let keeps_copy = [custody.origin, custody.holder()].contains(&self.parts.mesh.me());
-            if let Some(binding) = custody.binding.as_ref().filter(|_| keeps_copy) {
+            if let Some(binding) = custody.binding.as_ref().filter(|_| keeps_copy && !self.is_outline(custody.task)) {
                 self.log_copies.track(LogCopy::new(RunKey { task: custody.task, fence: binding.fence }, custody.runs));
                 running.insert(custody.task, binding.fence);
             }

@@ -3,6 +3,7 @@
 
 mod copier;
 mod copy;
+mod encrypted;
 mod merge;
 mod rank;
 mod tail;

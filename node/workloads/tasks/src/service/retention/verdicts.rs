@@ -24,8 +24,8 @@ use std::sync::Arc;
 
 /// To the origin of the tasks. The response has a verdict for each, in the same order.
 const VERDICTS: Endpoint<Vec<Inquiry>, Vec<Verdict>> = Endpoint::new("tasks.retention").bytes_max(2 << 20, 2 << 20);
-/// A task has at most about 1,000 results, which take 100 kB.
-const INQUIRIES_MAX: usize = 16;
+/// A task has at most about 1,000 results, which take 200 kB under both of their names.
+const INQUIRIES_MAX: usize = 8;
 const ASK_AGAIN_MS_MIN: u64 = 60_000;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -83,9 +83,10 @@ impl TaskService {
     async fn take_reported(&self, task: &TaskEntry, received: &[(ContentDigest, u64)]) -> Result<(), RepairError> {
         let user = Owner::parse(&task.record.principal).user;
         let store = &self.parts.store;
-        for (digest, age_ms) in received.iter().filter(|(digest, _)| store.names(task.record.task, digest)) {
+        let received = received.iter().map(|(name, age_ms)| (store.plain_digest(task.record.task, *name), age_ms));
+        for (digest, age_ms) in received.filter(|(digest, _)| store.names(task.record.task, digest)) {
             let receipt = Receipt { user, ticket_task: None, at_ms: now_ms().saturating_sub(*age_ms) };
-            store.note_received(self.read_model().records().records(), &[*digest], receipt).await?;
+            store.note_received(self.read_model().records().records(), &[digest], receipt).await?;
         }
         Ok(())
     }
@@ -119,7 +120,9 @@ impl TaskService {
         let store = &self.parts.store;
         let (expired, mut stored): (Vec<_>, Vec<_>) = files.into_iter().partition(|it| store.is_discarded(id, it));
         stored.retain(|digest| store.names(id, digest) && store.has(digest));
-        Ok(Verdict::Kept { for_ms, expired, stored })
+
+        let names = |digests| self.read_model().names_for(from, id, digests);
+        Ok(Verdict::Kept { for_ms, expired: names(expired), stored: names(stored) })
     }
 
     /// Asks about the tasks that are due, and applies the verdicts.

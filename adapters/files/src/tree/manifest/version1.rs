@@ -14,7 +14,7 @@
 
 use super::{Decoder, FolderManifest, check_length, encode_content, encode_path};
 use crate::archive::Attributes;
-use crate::store::Entry;
+use crate::tree::Entry;
 use std::io;
 
 pub(super) const MAGIC: &[u8; 8] = b"\0CWTREE1";
@@ -81,7 +81,7 @@ fn encode(out: &mut Vec<u8>, entry: &Entry) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::Content;
+    use crate::tree::Content;
 
     /// A folder without a writer, and a link that rank 7 wrote. Both have attributes.
     const STORED: &[u8] = b"\0CWTREE1\

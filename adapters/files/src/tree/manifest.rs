@@ -27,9 +27,7 @@ use super::{Content, Entry, decode_chunks, encode_chunks, invalid};
 use crate::archive::Attributes;
 use crate::chunks::{Chunk, ENTRY_BYTES};
 use std::collections::HashSet;
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, PathBuf};
 
 /// Enough for four million small files, or 14 TiB in large ones.
@@ -295,7 +293,7 @@ impl<'a> Decoder<'a> {
 
     fn path(&mut self) -> Option<PathBuf> {
         let length = u16::from_be_bytes(self.array()?);
-        Some(PathBuf::from(OsStr::from_bytes(self.bytes(length.into())?)))
+        Some(crate::portable::path_from_bytes(self.bytes(length.into())?))
     }
 
     fn attributes(&mut self) -> Option<Attributes> {

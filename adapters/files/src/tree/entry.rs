@@ -4,16 +4,15 @@
 
 use crate::archive::Attributes;
 use crate::chunks::Chunk;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use tar::{EntryType, Header};
 
 /// The unit of a tar stream.
-pub(super) const BLOCK_BYTES: u64 = 512;
+pub(crate) const BLOCK_BYTES: u64 = 512;
 /// The group name of an inherited entry.
-pub(super) const INHERITED: &str = "inherited";
+pub(crate) const INHERITED: &str = "inherited";
 /// The user name of a file is this and the number of the rank that saved it.
-pub(super) const WRITER: &str = "rank-";
+pub(crate) const WRITER: &str = "rank-";
 /// A longer path or target goes into a GNU extension before the header.
 const NAME_BYTES: usize = 100;
 
@@ -87,13 +86,13 @@ impl Entry {
         Self { path, mode, mtime, writer: None, is_inherited: false, content, attributes: None }
     }
 
-    pub(super) fn name(&self) -> &[u8] {
-        self.path.as_os_str().as_bytes()
+    pub(crate) fn name(&self) -> &[u8] {
+        self.path.as_os_str().as_encoded_bytes()
     }
 
-    pub(super) fn target(&self) -> &[u8] {
+    pub(crate) fn target(&self) -> &[u8] {
         match &self.content {
-            Content::Link(target) => target.as_os_str().as_bytes(),
+            Content::Link(target) => target.as_os_str().as_encoded_bytes(),
             _ => &[],
         }
     }
