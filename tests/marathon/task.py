@@ -110,9 +110,9 @@ class Task:
 
     def finish_from_site(self) -> None:
         """Only the origin opens a shell in a run, but the servers share this machine's files."""
-        for file in self.site.folder.rglob("last-step-at"):
+        for work in self.site.folder.glob(f"*/runs/{self.id}-*/work"):
             with suppress(FileNotFoundError):
-                file.with_name("finish").touch()
+                (work / "finish").touch()
 
     def exit_seconds(self) -> dict[str, float]:
         """By fence, the time from a run's last step to its exit, if it stopped in order."""

@@ -2680,6 +2680,14 @@ export interface paths {
 		};
 		get: operations["tasks_logs"];
 	};
+	"/v1/tasks/{id}/logs:encrypted": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_encrypted_log"];
+	};
 	"/v1/tasks/{id}/logs:merged": {
 		parameters: {
 			query?: never;
@@ -9034,6 +9042,7 @@ export interface components {
 		TicketView: {
 			custodians: components["schemas"]["CustodianView"][];
 			expires_at: string;
+			key?: string | null;
 			origin: string;
 			permissions: components["schemas"]["Permission"][];
 			task: string;
@@ -22569,6 +22578,38 @@ export interface operations {
 				content: {
 					"application/octet-stream": string;
 					"text/event-stream": components["schemas"]["LogStreamEvent"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_encrypted_log: {
+		parameters: {
+			query: {
+				stream: string;
+				offset?: number;
+			};
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["LogEvent"];
 				};
 			};
 			400: components["responses"]["E400"];

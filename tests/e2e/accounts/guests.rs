@@ -59,11 +59,15 @@ async fn a_digest_alone_does_not_read_another_regions_data(ring: &Ring) {
         for durability in ["local", "quorum"] {
             let id = start(&other, &copy_task(&format!("{size}-{durability}"), &entry, durability)).await;
             let task = ended(&other, &id, WAIT_TIMEOUT).await.unwrap();
-            assert_eq!((&task["reason"]["code"], &task["artifacts"]), (&json!("input_corrupt"), &json!([])), "{task}");
+            assert_eq!(task["artifacts"], json!([]), "{task}");
+
+            // An origin that encrypts the file for its custodians finds the damage itself, and gives the file up.
+            let code = &task["reason"]["code"];
+            assert!(code == "input_corrupt" || (durability == "quorum" && code == "input_lost"), "{task}");
         }
 
         // An origin that has the content can use it.
-        std::fs::remove_file(forged).unwrap();
+        let _ = std::fs::remove_file(forged);
         input(&other, "in", &secret).await.unwrap();
         let task = ended(&other, &start(&other, &document).await, WAIT_TIMEOUT).await.unwrap();
         assert!(output(&other, &task, "out").await.unwrap() == secret);
@@ -97,6 +101,7 @@ async fn a_custodian_cancels_only_what_it_adopted_and_the_history_names_its_regi
         assert!(status == 403 && detail.contains("which r0 manages"), "{status} {detail}");
     }
 
+    let key = e2e::ring::task_key(&clients[0], &id).await.unwrap();
     ring.nodes[0].kill().unwrap();
     let cancel_anywhere = async || {
         for at in [1, 2] {
@@ -108,7 +113,8 @@ async fn a_custodian_cancels_only_what_it_adopted_and_the_history_names_its_regi
     };
     let adopter =
         ring.wait_for_value("a custodian that adopts the task", cancel_anywhere, Option::is_some).await.unwrap();
-    let (client, region) = (&clients[adopter], format!("r{adopter}"));
+    let client = &clients[adopter].clone().with_task_key(Some(&key));
+    let region = format!("r{adopter}");
     assert_eq!(ended(client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "cancelled");
     let events = items(&client.get(&format!("/v1/tasks/{id}/events"), vec![]).await.unwrap());
     assert!(events.iter().all(|event| event["actor_region"].is_string()), "{events:?}");

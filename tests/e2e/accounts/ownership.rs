@@ -173,8 +173,11 @@ pub(super) async fn tasks_plans_and_artifacts_stay_in_their_project_and_region(r
     let digests = files.map(|file| text(&file["digest"]));
     let custodian = ring.client(1).unwrap();
     let copy = ended(&custodian, &id, WAIT_TIMEOUT).await.unwrap();
-    assert_eq!((&copy["project"], &copy["principal"]), (&json!("vision@r0"), &json!("ann@r0")));
-    for digest in &digests {
+    assert_eq!((&copy["project"], &copy["principal"]), (&json!("(encrypted)@r0"), &json!("(encrypted)@r0")));
+
+    // It has the input as the provider, and bundles of the results.
+    let kept = [files[0], &copy["artifacts"][0], &copy["ended_runs"][0]["logs"][0]].map(|file| text(&file["digest"]));
+    for digest in &kept {
         ring.wait_until("the custodian has the artifact", || async {
             custodian.has_artifact(digest.parse().unwrap()).await.unwrap()
         })
@@ -183,7 +186,7 @@ pub(super) async fn tasks_plans_and_artifacts_stay_in_their_project_and_region(r
 
     for user in [&bob, &namesake, &regional] {
         task_looks_absent(user, &id).await;
-        for digest in &digests {
+        for digest in digests.iter().chain(&kept[1..]) {
             artifact_looks_absent(user, digest).await;
         }
         for filter in [vec![], query("project", "vision"), query("name", "private"), query("principal", "ann")] {

@@ -1,11 +1,16 @@
 //! What the members that never run a task can find of it, through adoption, a replaced custodian and a purge.
 
-use crate::durability::custody::{is_adopted, release};
-use e2e::ring::{Ring, RingOptions, causeway, files_below, holds, timers};
+use crate::durability::custody::{is_adopted, release, with_key};
+use consensus_core::negotiation::TaskRecord;
+use consensus_core::privacy::Privacy;
+use consensus_store::{RecordBatch, Records};
+use cpi::ids::TaskId;
+use e2e::ring::{Ring, RingOptions, causeway, files_below, holds, output, shell_task, submit, timers};
 use futures::TryStreamExt as _;
+use node_storage::{Table, tables};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Every text that the user controls has this, followed by what it is.
 const MARK: &str = "mark7c1e";
@@ -17,6 +22,7 @@ echo $m-log; echo $m-error >&2
 if [ ! -e $m-state/saved ]; then
     mkdir -p $m-state; { echo $m-checkpoint; head -c 9000000 /dev/urandom; } > $m-state/saved; sleep 600
 fi
+touch $m-state/restored
 while [ ! -e go ]; do sleep 0.1; done
 mkdir $m-folder; cp $m-state/saved $m-folder/copy; cat $m-input > $m-folder/$m-file; echo $m-output > $m-out; chmod +x $m-out
 "#;
@@ -135,6 +141,9 @@ async fn only_the_origin_and_the_provider_read_a_task_that_outlives_a_custodian_
     })
     .await;
 
+    let checkpoints = format!("{path}/checkpoints");
+    ring.wait_for(newcomer, &checkpoints, |list| list["at_provider"]["region"] == "r1").await;
+
     release(&ring, PROVIDER);
     let results = ring.folder().join("results");
     assert!(user(&ring, &["task", "status", &id, "--wait"]).contains(&format!("{MARK}-name")));
@@ -156,6 +165,7 @@ async fn only_the_origin_and_the_provider_read_a_task_that_outlives_a_custodian_
     ring.ready(first[2]).await.unwrap();
     let task = ring.wait_for(0, &path, |task| task["state"] == "succeeded").await;
     assert_eq!(task["artifacts"][0]["executable"], true, "{task}");
+    ring.wait_for(0, &checkpoints, |list| list["items"][0]["region"] == "r1").await;
     assert_eq!(
         user(&ring, &["task", "artifacts", &id, &format!("{MARK}-out"), "--output", "-"]),
         format!("{MARK}-output\n")
@@ -171,4 +181,63 @@ async fn only_the_origin_and_the_provider_read_a_task_that_outlives_a_custodian_
         ring.wait_until("the custodian has forgotten the task", || async { ring.get(at, &path).await.is_err() }).await;
         assert_eq!(places_with_markers(&ring, at, &mut routes).await, Vec::<String>::new(), "r{at}");
     }
+}
+
+/// Gives each node the record that 0.5.0 would have stored. The first folder is the origin's.
+fn make_readable(data_dirs: &[PathBuf], id: TaskId) {
+    const TASKS: Table<TaskId, TaskRecord> = Table::versioned::<4>(tables::TASKS);
+    let open = |data_dir: &PathBuf| Records::open(&data_dir.join("records")).unwrap();
+
+    let mut record = TASKS.get(&open(&data_dirs[0]), &id).unwrap().unwrap();
+    record.admission.privacy = Privacy::Readable;
+
+    for data_dir in data_dirs {
+        let mut batch = RecordBatch::default();
+        TASKS.put(&mut batch, &id, &record);
+        open(data_dir).write_blocking(batch).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_readable_copy_of_the_last_release_is_encrypted_once_its_task_has_ended() {
+    const CUSTODIAN: usize = 2;
+    let extra = "[negotiation]\ndurability = \"quorum\"\n".to_owned();
+    let mut ring = Ring::start(RingOptions { extra, ..RingOptions::default() }).await.unwrap();
+
+    let provider = ring.nodes[1].data_dir.clone();
+    let pool = |verb| assert!(causeway(&provider, &["pool", verb, "main"]).unwrap().status.success());
+    pool("cordon");
+
+    let document = shell_task("old", "echo result | tee out", &["r1"]);
+    let task = submit(&ring.client(0).unwrap(), &document, "old").await.unwrap();
+    let id = task["id"].as_str().unwrap();
+    let path = format!("/v1/tasks/{id}");
+    for at in 1..3 {
+        ring.wait_for(at, &path, |task| task["state"].is_string()).await;
+    }
+
+    for node in &mut ring.nodes {
+        node.stop().await.unwrap();
+    }
+    let data_dirs: Vec<_> = ring.nodes.iter().map(|node| node.data_dir.clone()).collect();
+    let task_id = id.parse().unwrap();
+    tokio::task::spawn_blocking(move || make_readable(&data_dirs, task_id)).await.unwrap();
+
+    ring.nodes.iter_mut().for_each(|node| node.start().unwrap());
+    for at in 0..3 {
+        ring.ready(at).await.unwrap();
+    }
+    ring.wait_for(CUSTODIAN, &path, |task| task["name"] == "old").await;
+
+    pool("uncordon");
+    let plain = ring.wait_for(0, &path, |task| task["state"] == "succeeded").await;
+    ring.wait_for(CUSTODIAN, &path, |task| task["name"] != "old").await;
+    assert!(output(&ring.client(CUSTODIAN).unwrap(), &plain, "out").await.is_err());
+
+    let client = with_key(&ring, CUSTODIAN, id).await;
+    let task = client.get(&path, vec![]).await.unwrap();
+    assert_eq!(task["name"], "old");
+
+    let result = async || output(&client, &task, "out").await.ok();
+    assert_eq!(ring.wait_for_value("the bundle", result, Option::is_some).await.unwrap(), b"result\n");
 }

@@ -46,7 +46,7 @@ async fn copy_rate(ring: &Ring, provider: &str, mib: u64, round: u64) -> anyhow:
 
     let began = Instant::now();
     let when_listed = async |tier: &str| {
-        while client.get(&format!("/v1/tasks/{id}/checkpoints")).await?[tier].is_null() {
+        while client.get(&format!("/v1/tasks/{id}/checkpoints"), vec![]).await?[tier].is_null() {
             ensure!(began.elapsed() < WAIT_MAX, "no checkpoint is listed under `{tier}`");
             tokio::time::sleep(POLL_EVERY).await;
         }

@@ -103,7 +103,10 @@ impl Datasets {
                 Err(Reason::new(ReasonCode::WaitingForInputs, format!("{}: {why}", input.from)))
             }
             Ok(opened) => Ok(opened),
-            Err(error) => Err(Reason::new(ReasonCode::PeerUnreachable, format!("{}: {error}", input.from))),
+            Err(error) => {
+                let detail = format!("{}: its home, {}, did not respond: {error}", input.from, self.region(home));
+                Err(Reason::new(ReasonCode::PeerUnreachable, detail))
+            }
         }
     }
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 /// Variables given on the command line.
 #[derive(Debug, Default, Args)]
 pub(crate) struct EnvArgs {
-    /// Set a variable, overriding the document. Without `=VALUE`, take the value from this shell. Other regions store
-    /// it in clear: use `causeway secret` for credentials.
+    /// Set a variable, overriding the document. Without `=VALUE`, take the value from this shell. The task's
+    /// document shows it: use `causeway secret` for credentials.
     #[arg(short, long = "env", value_name = "NAME[=VALUE]")]
     env: Vec<String>,
 }

@@ -75,6 +75,12 @@ impl Survey {
         self.0.iter().filter(|(_, holding)| has(holding)).map(|(member, _)| *member).collect()
     }
 
+    /// The newest checkpoint and its holder, if it is later than `known`.
+    fn checkpoint_after(&self, known: Checkpoint) -> Option<(MemberId, Checkpoint)> {
+        let stored = self.0.iter().filter_map(|(member, holding)| Some((*member, holding.checkpoint?)));
+        stored.filter(|(_, it)| position(*it) > position(known)).max_by_key(|(_, it)| position(*it))
+    }
+
     /// Whether `me` is to make a copy of what `holders` have. It keeps trying until another region has stood in for it.
     fn is_turn_of(&self, me: MemberId, holders: &[MemberId]) -> bool {
         let able = self.0.iter().filter(|(member, it)| !holders.contains(member) && (*member == me || !it.has_failed));
@@ -301,6 +307,11 @@ impl TaskFiles {
         }
 
         if let Some(latest) = self.resting_checkpoint(custody)? {
+            // An origin that was away has missed the later ones. The transfer continues in the background.
+            if let Some((holder, later)) = survey.checkpoint_after(latest).filter(|_| custody.origin == self.me) {
+                self.checkpoints.transfer(custody.task, holder, later, None).await;
+            }
+
             let holders = self.service.checkpoint_holders(custody.task, latest, survey).await?;
             fewest = fewest.min(holders.len());
             if let Some(other) = holders.iter().copied().find(|holder| *holder != latest.provider) {

@@ -203,12 +203,17 @@ pub(super) async fn collect_pieces(peers: RunPeers) {
     let Some(keys) = peers.negotiation.read_model().keys() else { return };
     let tasks = lock(&keys.shares.incomplete).clone();
 
-    let collect = async |task: TaskId| match collect_share(&peers, keys, task).await {
-        Ok(true) => _ = lock(&keys.shares.incomplete).remove(&task),
-        Ok(false) => {}
-        Err(error) => tracing::warn!(task_id = %task, %error, "failed to store a share of a task's key; will retry"),
+    let peers = &peers;
+    let collect = |task: TaskId| async move {
+        match collect_share(peers, keys, task).await {
+            Ok(true) => _ = lock(&keys.shares.incomplete).remove(&task),
+            Ok(false) => {}
+            Err(error) => {
+                tracing::warn!(task_id = %task, %error, "failed to store a share of a task's key; will retry")
+            }
+        }
     };
-    futures::stream::iter(tasks).for_each_concurrent(TASKS_AT_ONCE, |task| collect(task)).await;
+    futures::stream::iter(tasks).for_each_concurrent(TASKS_AT_ONCE, collect).await;
 }
 
 /// Returns whether nothing is left to ask for.
