@@ -141,7 +141,7 @@ const SHORT_LIVED_SPAWNS: &str = "
     products/streams/src/apps/links.rs:1 products/streams/src/routes/extend.rs:1 products/streams/src/routes/app_proxy.rs:2 products/datasets/src/settings.rs:1
     operations/scheduling/src/service.rs:1 capacity/supply/src/adapters/conformance.rs:1 capacity/supply/src/adapters/mod.rs:1
     capacity/supply/src/hosts/driver.rs:1 base/telemetry/src/spawn.rs:1 capacity/supply/src/workers/gang/driver.rs:1
-    workloads/runs/src/images.rs:1 workloads/runs/src/renewal.rs:2 workloads/runs/src/starting.rs:3 workloads/runs/src/stall/mod.rs:1
+    workloads/runs/src/images.rs:1 workloads/runs/src/opening.rs:1 workloads/runs/src/renewal.rs:2 workloads/runs/src/starting.rs:3 workloads/runs/src/stall/mod.rs:1
     products/gateway/src/service/models.rs:1 products/gateway/src/service/review.rs:2 products/services/src/polling.rs:1
     products/gateway/src/link.rs:1 products/gateway/src/routes/listener.rs:1 capacity/supply/src/workers/gang/mod.rs:1
     capacity/guests/src/bans.rs:1 shared/artifacts/src/routes.rs:1

@@ -1,3 +1,5 @@
+//! Tests of frames, tokens and bundles.
+
 use super::*;
 use cpi::ids::ContentDigest;
 use rand::rngs::StdRng;

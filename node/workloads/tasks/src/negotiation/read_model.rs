@@ -13,6 +13,8 @@
 //! Events of all tasks form one numbered stream, which `watch` follows and `events_from` resumes from a bounded buffer.
 //! Numbering starts from the wall clock, so it keeps increasing across restarts unless the clock is set back.
 
+mod replacing;
+
 use super::index::TaskIndex;
 use super::labels::{Labels, provider_of};
 use super::summary::{advance, follow};
@@ -23,7 +25,6 @@ use crate::records::{Summary, TaskRecords, TaskRecordsError};
 use consensus_base::shared::Shared;
 use consensus_base::time::Timestamp;
 use consensus_core::custody::{CustodyRecord, Durability};
-use consensus_core::negotiation::recovery::TaskCopy;
 use consensus_core::negotiation::{Attempt, Decision, EndedRun, LeaseRecord, Record, TaskEvent, TaskRecord, TaskState};
 use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
@@ -622,26 +623,6 @@ impl TaskReadModel {
             inner.kept_index.remove(id, task.summary.state);
             inner.kept.remove(&id);
         }
-        Ok(())
-    }
-
-    /// Replaces the record of an ended task of this origin. Durable on return.
-    pub(crate) async fn replace_record(&self, record: TaskRecord) -> Result<(), TaskRecordsError> {
-        self.records.put_ended_record(&record).await?;
-        self.write().tasks.entry(record.task).and_modify(|task| task.record = Arc::new(record));
-        Ok(())
-    }
-
-    /// Replaces all rows of an ended task of another origin. Durable on return. Blocking.
-    pub(crate) fn replace_ended(&self, copy: TaskCopy) -> Result<(), TaskRecordsError> {
-        let id = copy.record.task;
-        let mut summary = self.records.summary(id)?.unwrap_or_default();
-        summary.reason = copy.custody.end.as_ref().and_then(|end| end.reason.clone());
-        self.records.replace_ended(copy, &summary)?;
-
-        let mut inner = self.write();
-        inner.tasks.remove(&id);
-        inner.summaries.remove(&id);
         Ok(())
     }
 

@@ -1,3 +1,5 @@
+//! Tests of the conversion between a task's plain and encrypted records.
+
 use super::keys::KeyRing;
 use super::records::{ProviderPart, decrypt_json};
 use crate::negotiation::TaskReadModel;
