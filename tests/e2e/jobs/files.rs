@@ -1,5 +1,6 @@
 //! Folders, patterns, links and pipes as inputs and outputs, through the CLI and three regions.
 
+use adapter_files::sealed::is_encrypted_name;
 use cpi::ids::ContentDigest;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, files_below, input, shell_task, submit};
 use serde_json::{Value, json};
@@ -77,6 +78,15 @@ fn is_executable(path: &Path) -> bool {
     path.metadata().unwrap().permissions().mode() & 0o100 != 0
 }
 
+/// Counts a node's bundles, or else its plain files. Manifests, logs, outputs and folders of one file are too small to count.
+fn large_files(data_dir: &Path, are_bundles: bool) -> usize {
+    let is_counted = |path: &&PathBuf| {
+        let digest = format!("sha256:{}", path.file_stem().unwrap().display()).parse().unwrap();
+        path.metadata().unwrap().len() > 8192 && is_encrypted_name(&digest) == are_bundles
+    };
+    files_below(&data_dir.join("artifacts/sha256")).iter().filter(is_counted).count()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_travel_to_another_region_and_back() {
     let ring = Ring::start(RingOptions::default()).await.unwrap();
@@ -112,20 +122,19 @@ async fn a_project_arrives_as_it_is_and_only_changes_are_sent_again(ring: &Ring)
     let large = ContentDigest::of(&std::fs::read(user.folder.join("large")).unwrap()).hex();
     assert_eq!(user.read("out"), format!("权重\n1\n1\n2\nfrom a pipe\n{large}  -\n"));
 
-    // Manifests, logs and outputs are smaller than this.
-    let is_part = |path: &&PathBuf| path.metadata().unwrap().len() > 4096;
-    let parts = |data_dir: &Path| files_below(&data_dir.join("artifacts/sha256")).iter().filter(is_part).count();
-    let stored = || ring.nodes.iter().map(|node| parts(&node.data_dir));
-    // The third region is a custodian.
-    let is_copied = || std::future::ready(stored().min() == stored().max());
-    ring.wait_until("every region has the parts", is_copied).await;
-    let before: Vec<usize> = stored().collect();
+    // The third region is a custodian, and gets a bundle of each folder.
+    let parts = || [0, 1, 2].map(|at| large_files(&ring.nodes[at].data_dir, false));
+    let has_bundles = |count| std::future::ready(large_files(&ring.nodes[2].data_dir, true) == count);
+    ring.wait_until("the custodian has both large folders", || has_bundles(2)).await;
+    let [before, ..] = parts();
+    assert_eq!(parts(), [before, before, 0]);
+
     user.shell("echo new > many/500.txt");
     user.cli(&["task", "plan", "task.json"], "from a pipe\n").expect(1, "not uploaded yet");
     user.run(script, fields, "from a pipe\n").expect(0, "");
-    ring.wait_until("every region has the new parts", is_copied).await;
+    ring.wait_until("the custodian has the changed folder", || has_bundles(3)).await;
     // One archive and the file index.
-    assert_eq!(stored().zip(before).map(|(now, before)| now - before).collect::<Vec<_>>(), [2, 2, 2]);
+    assert_eq!(parts(), [before + 2, before + 2, 0]);
 
     user.run("true", json!({ "inputs": [{ "path": "a", "from": "absent.txt" }] }), "").expect(2, "absent.txt");
     user.run("true", json!({ "inputs": [{ "path": "a", "from": "many/*.csv" }] }), "").expect(2, "many/*.csv");
