@@ -98,7 +98,7 @@ reasons! {
     Fenced, "fenced", 33, None, false, "A newer attempt of the task supersedes this one.", "No action needed: the newer attempt takes over.";
     PeerUnreachable, "peer_unreachable", 40, Network, true, "The region is unreachable.", "The request is retried when the region reconnects; see `causeway member list`.";
     PeerTimeout, "peer_timeout", 41, Network, true, "The region did not respond in time.", "The request is retried later.";
-    OriginUnreachable, "origin_unreachable", 42, Network, true, "The region that accepted the task cannot be reached.", "Retry with the same idempotency key when the region is reachable again.";
+    OriginUnreachable, "origin_unreachable", 42, Network, true, "The region that accepted the task cannot be reached.", "An accepted task goes on when the region is back. Repeat a refused submission then, with the same idempotency key.";
     NoQuorum, "no_quorum", 43, Federation, true, "The registry has no quorum at the moment.", "Accepted writes are kept and are committed when the quorum is restored.";
     NoCandidates, "no_candidates", 44, Federation, true, "No region in the federation can run the task.", "`task explain` lists every region with its reason.";
     WaitingForInputs, "waiting_for_inputs", 50, None, true, "Inputs are being transferred to the region.", "No action needed: `task events` shows the progress.";

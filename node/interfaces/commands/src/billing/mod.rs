@@ -30,6 +30,11 @@ use serde_json::{Value, json};
 
 /// Adds a task's cost to its JSON as `cost`. It is left out if the caller may not read it, or the node has no billing.
 pub(crate) async fn add_cost(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
+    // A ticket never allows it, and repeated denials would alarm the custodian's operator.
+    if client.is_at_custodian() {
+        return;
+    }
+
     let path = client.path("/cost");
     let cost = match client.call(async |node| node.get_as::<TaskCostView>(&path, Vec::new()).await).await {
         Err(error) if matches!(error.exit(), Exit::Denied | Exit::NotFound) => return,

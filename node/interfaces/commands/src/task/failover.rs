@@ -247,6 +247,11 @@ impl<'a> TaskClient<'a> {
         self.state().ticket.is_some()
     }
 
+    /// Whether it has failed over.
+    pub fn is_at_custodian(&self) -> bool {
+        self.state().current != 0
+    }
+
     /// Whether its ticket came with the task's key.
     pub fn has_key(&self) -> bool {
         self.state().ticket.as_ref().is_some_and(|ticket| ticket.key.is_some())
