@@ -1,5 +1,6 @@
 //! Folders, patterns, links and pipes as inputs and outputs, through the CLI and three regions.
 
+use super::transfers::fetched;
 use adapter_files::sealed::is_encrypted_name;
 use cpi::ids::ContentDigest;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, files_below, input, shell_task, submit};
@@ -91,6 +92,7 @@ fn large_files(data_dir: &Path, are_bundles: bool) -> usize {
 async fn files_travel_to_another_region_and_back() {
     let ring = Ring::start(RingOptions::default()).await.unwrap();
     a_project_arrives_as_it_is_and_only_changes_are_sent_again(&ring).await;
+    a_custodian_gets_only_the_changes_of_an_encrypted_folder(&ring).await;
     folders_and_patterns_come_back_also_after_a_failure(&ring);
     links_that_leave_are_refused(&ring);
     an_uploaded_folder_is_not_trusted(&ring).await;
@@ -138,6 +140,20 @@ async fn a_project_arrives_as_it_is_and_only_changes_are_sent_again(ring: &Ring)
 
     user.run("true", json!({ "inputs": [{ "path": "a", "from": "absent.txt" }] }), "").expect(2, "absent.txt");
     user.run("true", json!({ "inputs": [{ "path": "a", "from": "many/*.csv" }] }), "").expect(2, "many/*.csv");
+}
+
+async fn a_custodian_gets_only_the_changes_of_an_encrypted_folder(ring: &Ring) {
+    let user = User::new(ring, "shards", "for n in $(seq 7); do head -c 1100000 /dev/urandom > $n; done");
+    let received_by_custodian = async |count: usize| {
+        user.run("touch out", json!({ "workdir": ".", "durability": "quorum" }), "").expect(0, "");
+        let all = async || fetched(ring, 2, "received_bytes");
+        ring.wait_for_value("the folder's bundle", all, |all| all.len() == count).await[count - 1]
+    };
+    assert!(received_by_custodian(1).await > 7_700_000);
+
+    // The part that follows the folder's manifest shares a chunk with it.
+    user.shell("head -c 1100000 /dev/urandom > 3");
+    assert!(received_by_custodian(2).await < 2_300_000);
 }
 
 fn folders_and_patterns_come_back_also_after_a_failure(ring: &Ring) {

@@ -33,7 +33,7 @@ fn start(ring: &Ring, mut document: Value, content: &[u8], project: &str) -> (St
 }
 
 /// A figure of each chunked fetch in a node's log.
-fn fetched(ring: &Ring, at: usize, field: &str) -> Vec<usize> {
+pub(super) fn fetched(ring: &Ring, at: usize, field: &str) -> Vec<usize> {
     let log = std::fs::read_to_string(&ring.nodes[at].log).unwrap();
     let figure = |line: &str| line.split_once(&format!(" {field}="))?.1.split(' ').next()?.parse().ok();
     log.lines().filter(|line| line.contains("artifact fetched")).filter_map(figure).collect()

@@ -1,13 +1,13 @@
 //! A bundle that is encrypted as it is read, from the plain artifacts in the store.
 
-use super::PlainFile;
+use super::{CHUNKED_BUNDLE_BYTES_MIN, PlainFile};
 use crate::chunked::assembly::{Assembly, Receiver};
 use crate::error::PutError;
 use crate::layout::{Name, View};
 use crate::sealed::{UNSTATED, cut};
 use crate::store::ArtifactStore;
 use adapter_contract::sync::lock;
-use adapter_files::chunks::{CHUNK_BYTES_MIN, CHUNKED_BYTES_MIN, Chunk, ChunkList};
+use adapter_files::chunks::{CHUNK_BYTES_MIN, Chunk, ChunkList};
 use adapter_files::sealed::{BundleIndex, BundledArtifact, BundledChunk, FRAME_OVERHEAD_BYTES, SealKey};
 use adapter_files::store::for_each;
 use bytes::Bytes;
@@ -174,7 +174,7 @@ impl Bundle {
 
     /// Stores it, for a provider that is also a custodian. Blocking.
     pub fn store_as(&self, name: ContentDigest) -> Result<(), PutError> {
-        if self.size_bytes() < CHUNKED_BYTES_MIN {
+        if self.size_bytes() < CHUNKED_BUNDLE_BYTES_MIN {
             let bytes = self.read(0, self.size_bytes()).map_err(PutError::Source)?;
             return self.store.put_whole(&bytes, Some(name)).map(drop);
         }

@@ -20,6 +20,9 @@ use cpi::task::job::FolderInput;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
 
+/// A bundle of this size travels as chunks. That of a folder changes with any of its files, so it is less than for a file.
+pub(crate) const CHUNKED_BUNDLE_BYTES_MIN: u64 = 2 << 20;
+
 /// What this node may read of each task. Its methods may block.
 pub trait TaskKeys: Send + Sync {
     /// The secret of a task's results and checkpoints. `None` unless its custodians get bundles and this node may read it.

@@ -1,5 +1,6 @@
 //! The sender of a transfer: serves a small artifact's bytes, or a large one's list and ranges of its content.
 
+use crate::bundles::CHUNKED_BUNDLE_BYTES_MIN;
 use crate::layout::View;
 use crate::protocol::{
     Answer, BYTES_FOLLOW, Chunked, LIST_FOLLOWS, LIST_PENDING, MANIFEST_FOLLOWS, NAMING_LIST_FOLLOWS, TIMED_BYTES_MIN,
@@ -11,6 +12,7 @@ use crate::store::ArtifactStore;
 use adapter_contract::contract::RunKey;
 use adapter_contract::sync::lock;
 use adapter_files::chunks::{CHUNK_BYTES_MAX, CHUNKED_BYTES_MIN};
+use adapter_files::sealed::is_encrypted_name;
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use futures::StreamExt as _;
@@ -166,8 +168,9 @@ impl ArtifactServer {
         let Some(source) = source else { return Ok(None) };
 
         let size_bytes = source.size_bytes();
+        let chunked_bytes_min = if is_encrypted_name(&digest) { CHUNKED_BUNDLE_BYTES_MIN } else { CHUNKED_BYTES_MIN };
         let payload = match request {
-            Chunked::List { offset, .. } if size_bytes < CHUNKED_BYTES_MIN && !is_folder => {
+            Chunked::List { offset, .. } if size_bytes < chunked_bytes_min && !is_folder => {
                 let first = source.read(offset)?;
                 let mut rest = Content::new(source);
                 rest.skip_to(offset + first.len() as u64);
