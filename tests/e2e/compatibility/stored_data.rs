@@ -64,6 +64,18 @@ fn differences(old: &Value, new: &Value, path: &str) -> Vec<String> {
     }
 }
 
+/// The release left a readable copy of `task` with each of its custodians.
+fn wait_for_encrypted_copies(ring: &ReleasedRing, task: &Value) {
+    let path = format!("/v1/tasks/{}", task["id"].as_str().unwrap());
+    let custodians = task["custodians"].as_array().unwrap();
+    assert_eq!(custodians.len(), REGIONS.len(), "{task}");
+
+    for at in 1..REGIONS.len() {
+        let is_encrypted = || ring.fetch(at, &path).is_some_and(|copy| copy.contains(r#""name":"{encrypted:"#));
+        ring.wait_until("the custodian's copy is encrypted", is_encrypted);
+    }
+}
+
 fn opens_whole_with_its_metrics(release: &Release) -> ReleasedRing {
     println!("opening the data of {}", release.0);
     let ring = ReleasedRing::start(&binary("causeway").unwrap(), &release.file("data.tar.xz"), release.recorded_at());
@@ -77,6 +89,8 @@ fn opens_whole_with_its_metrics(release: &Release) -> ReleasedRing {
         found["files"]["data list"].as_array_mut().unwrap().sort_by_key(|name| !released.contains(name));
     }
     assert_eq!(differences(&expected["stored"], &found, ""), [""; 0]);
+
+    wait_for_encrypted_copies(&ring, &expected["stored"]["task succeeds"]);
 
     let log = std::fs::read_to_string(ring.path().join("beijing.log")).unwrap();
     assert!(log.starts_with(&release.recorded_at().to_string()[..13]), "the nodes' clocks were not shifted: {log}");
