@@ -1,7 +1,10 @@
 //! What one region can do with another region's tasks and data.
 
+use adapter_files::sealed::is_encrypted_name;
 use cpi::ids::ContentDigest;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, output, shell_task, submit, timers};
+use e2e::ring::{
+    Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, files_below, input, items, output, shell_task, submit, timers,
+};
 use node_cli::{CliError, Client};
 use serde_json::{Value, json};
 
@@ -43,6 +46,7 @@ async fn regions_and_projects_are_kept_apart() {
 
 async fn a_digest_alone_does_not_read_another_regions_data(ring: &Ring) {
     let (owner, other) = (ring.client(0).unwrap(), ring.client(2).unwrap());
+    let mut copies = Vec::new();
     // The large content is challenged; the small one is always transferred.
     for (size, secret) in [("small", b"canary".to_vec()), ("large", b"canary".repeat(800_000))] {
         let entry = input(&owner, "in", &secret).await.unwrap();
@@ -50,7 +54,18 @@ async fn a_digest_alone_does_not_read_another_regions_data(ring: &Ring) {
         document["resources"]["storage"] = json!("32 MiB");
         let id = start(&owner, &document).await;
         assert_eq!(ended(&owner, &id, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
+        copies.push((size, secret, entry, document));
+    }
 
+    let metrics = reqwest::get(format!("{}/metrics", ring.client(1).unwrap().base())).await.unwrap();
+    let metrics = metrics.text().await.unwrap();
+    for line in
+        ["causeway_artifacts 2", "causeway_artifacts_bytes 4800006", "causeway_artifacts_limit_bytes 1125899906842624"]
+    {
+        assert!(metrics.lines().any(|shown| shown == line), "{line} is not in {metrics}");
+    }
+
+    for (size, secret, entry, document) in copies {
         // Zeros under the secret's digest satisfy the other origin's own check.
         let hex = ContentDigest::of(&secret).hex();
         let forged = ring.nodes[2].data_dir.join("artifacts/sha256").join(&hex[..2]).join(&hex);
@@ -72,13 +87,11 @@ async fn a_digest_alone_does_not_read_another_regions_data(ring: &Ring) {
         let task = ended(&other, &start(&other, &document).await, WAIT_TIMEOUT).await.unwrap();
         assert!(output(&other, &task, "out").await.unwrap() == secret);
     }
-    let metrics = reqwest::get(format!("{}/metrics", ring.client(1).unwrap().base())).await.unwrap();
-    let metrics = metrics.text().await.unwrap();
-    for line in
-        ["causeway_artifacts 2", "causeway_artifacts_bytes 4800006", "causeway_artifacts_limit_bytes 1125899906842624"]
-    {
-        assert!(metrics.lines().any(|shown| shown == line), "{line} is not in {metrics}");
-    }
+
+    // r1 has stored no forged file. As a custodian it may also have bundles.
+    let files = files_below(&ring.nodes[1].data_dir.join("artifacts/sha256"));
+    let names = files.iter().map(|file| format!("sha256:{}", file.file_stem().unwrap().display()));
+    assert_eq!(names.filter(|name| !is_encrypted_name(&name.parse().unwrap())).count(), 2, "{files:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

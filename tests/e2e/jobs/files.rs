@@ -127,14 +127,14 @@ async fn a_project_arrives_as_it_is_and_only_changes_are_sent_again(ring: &Ring)
     // The third region is a custodian, and gets a bundle of each folder.
     let parts = || [0, 1, 2].map(|at| large_files(&ring.nodes[at].data_dir, false));
     let has_bundles = |count| std::future::ready(large_files(&ring.nodes[2].data_dir, true) == count);
-    ring.wait_until("the custodian has both large folders", || has_bundles(2)).await;
+    ring.wait_until("the custodian has both large folders and the file index", || has_bundles(3)).await;
     let [before, ..] = parts();
     assert_eq!(parts(), [before, before, 0]);
 
     user.shell("echo new > many/500.txt");
     user.cli(&["task", "plan", "task.json"], "from a pipe\n").expect(1, "not uploaded yet");
     user.run(script, fields, "from a pipe\n").expect(0, "");
-    ring.wait_until("the custodian has the changed folder", || has_bundles(3)).await;
+    ring.wait_until("the custodian has the changed folder and index", || has_bundles(5)).await;
     // One archive and the file index.
     assert_eq!(parts(), [before + 2, before + 2, 0]);
 
