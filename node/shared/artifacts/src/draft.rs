@@ -3,6 +3,7 @@
 use crate::error::PutError;
 use crate::store::ArtifactStore;
 use adapter_files::chunks::Chunk;
+use adapter_files::sealed::is_encrypted_name;
 use cpi::ids::ContentDigest;
 
 /// A stored artifact.
@@ -17,13 +18,20 @@ pub struct Stored {
 impl ArtifactStore {
     /// Stores `bytes` as one file. Fails if `expected` is given and the content digest differs. Blocking.
     pub(super) fn put_whole(&self, bytes: &[u8], expected: Option<ContentDigest>) -> Result<Stored, PutError> {
-        // Only a key can verify a bundle.
-        let name = expected.filter(adapter_files::sealed::is_encrypted_name);
-        let Chunk { digest, size_bytes } =
-            name.map_or_else(|| Chunk::of(bytes), |name| Chunk::new(name, bytes.len() as u64));
+        let digest = Chunk::of(bytes).digest;
         if let Some(expected) = expected.filter(|expected| *expected != digest) {
             return Err(PutError::Mismatch { found: digest, expected });
         }
+        self.put_unverified(bytes, digest)
+    }
+
+    /// Like [`Self::put_whole`], for what a task's member has sent. That may be a bundle, which only a key can verify.
+    pub(super) fn put_file_or_bundle(&self, bytes: &[u8], name: ContentDigest) -> Result<Stored, PutError> {
+        if is_encrypted_name(&name) { self.put_unverified(bytes, name) } else { self.put_whole(bytes, Some(name)) }
+    }
+
+    fn put_unverified(&self, bytes: &[u8], digest: ContentDigest) -> Result<Stored, PutError> {
+        let size_bytes = bytes.len() as u64;
 
         // If the artifact is already stored, just restart its grace period.
         if self.touch_verified(&digest) {

@@ -176,7 +176,7 @@ impl Bundle {
     pub fn store_as(&self, name: ContentDigest) -> Result<(), PutError> {
         if self.size_bytes() < CHUNKED_BUNDLE_BYTES_MIN {
             let bytes = self.read(0, self.size_bytes()).map_err(PutError::Source)?;
-            return self.store.put_whole(&bytes, Some(name)).map(drop);
+            return self.store.put_file_or_bundle(&bytes, name).map(drop);
         }
 
         let list = self.list().map_err(PutError::Source)?;

@@ -220,7 +220,7 @@ impl Request<'_> {
         let member = self.member;
         let digest = self.wanted.digest;
         let bytes = std::mem::take(&mut self.received);
-        let put = move || store.put_whole(&bytes, Some(digest)).inspect(|_| store.add_holder(member, &digest));
+        let put = move || store.put_file_or_bundle(&bytes, digest).inspect(|_| store.add_holder(member, &digest));
         match spawn_blocking(put).await.map_err(broken_task)? {
             Ok(_) => Ok(transfer),
             Err(PutError::Mismatch { .. }) => Err(self.corrupt()),
