@@ -401,6 +401,7 @@ async fn examples_are_accepted_and_responses_match_the_schema() {
         let target = match (operation.method.as_str(), operation.path.as_str()) {
             ("GET", "/v1/dependants") => format!("{target}?kind=pool&name=main"),
             ("GET", "/v1/chips:history") => format!("{target}?cpi={}", node_cli::encode(CHIP)),
+            ("GET", "/v1/tasks/{id}/logs:encrypted") => format!("{target}?stream=stdout"),
             ("POST", CHUNKS) => format!("{target}?size_bytes=6"),
             ("PUT", CHUNKS) => format!("{target}?from=0&to=1"),
             _ => target,
