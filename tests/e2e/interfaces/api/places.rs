@@ -78,10 +78,13 @@ async fn residency_is_enforced_and_can_be_proved_afterwards() {
     assert_eq!(audit(0, &[&datum, "--limit", "1"]), tasks(&proofs[..1]));
     assert_eq!(audit(0, &[&datum, "--limit", "1", "--all"]), tasks(&proofs));
     assert!(audit(0, &[&other]).is_empty());
-    ring.wait_until("r1 lists the tasks that it is a custodian of", || async {
-        audit(1, &[&datum]) == tasks(&proofs[1..])
-    })
-    .await;
+
+    // A custodian knows no digests, so it cannot test guesses of the content.
+    for task in tasks(&proofs[1..]) {
+        ring.wait_for_state(1, text(&task), "succeeded").await;
+    }
+    assert!(audit(1, &[&datum]).is_empty());
+
     let (table, err) = run_cli(&ring, 0, 0, &["task", "audit", &result]);
     assert!(
         table.lines().any(|line| ["output", "CN-GD", "executor"].iter().all(|word| line.contains(word))),
