@@ -74,8 +74,16 @@ async fn a_download_with_a_ticket_counts_at_the_origin() {
     let ticket = client.post(&format!("/v1/tasks/{id}/ticket"), json!({})).await.unwrap();
 
     let holder = client_with(ring.client(2).unwrap().base(), &text(&ticket["ticket"]));
-    ring.wait_until("the custodian serves the output", || async { output(&holder, &done, "m").await.is_ok() }).await;
+    let holder = holder.with_task_key(ticket["key"].as_str());
+    let copy = ended(&holder, &id, WAIT_TIMEOUT).await.unwrap();
+    ring.wait_until("the custodian serves the output", || async { output(&holder, &copy, "m").await.is_ok() }).await;
+
+    // The CLI sends this once it has saved a file.
+    holder.post("/v1/artifacts:received", json!({ "digests": [copy["artifacts"][0]["digest"]] })).await.unwrap();
     ring.wait_for(0, "/v1/tasks/model/results", has("/fetched", true)).await;
+
+    // The custodian knows only the encrypted name of the reader.
+    ring.wait_for_output(0, "audit list --principal operator@r0 -o json", r#""read_in": "r2""#).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,5 +39,5 @@ prints RECORD causeway task logs free
 
 # A read at a custodian is in the origin's log.
 id=$(causeway task status free -o json | field id)
-AT=$NODE2 eventually prints RECORD causeway task logs "$id"
+AT=$NODE2 eventually prints private causeway show "$id"
 eventually prints '"read_in": "r2"' causeway audit list --principal operator@r2 -o json

@@ -218,7 +218,7 @@ pub enum TaskCommand {
         /// File with the output of `task places ID -o json`, or `-`.
         file: String,
     },
-    /// Shows every region that held a given file, across the tasks that this node accepted or is a custodian of.
+    /// Shows every region that held a given file, across the tasks that this node accepted.
     #[command(
         after_help = "Example:\n  causeway task audit sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824 --all"
     )]

@@ -55,8 +55,7 @@ impl TaskService {
         viewer: &Rights,
     ) -> Result<DatumPlacesView, TaskError> {
         let scope = format!(
-            "retained tasks that {} accepted or is a custodian of, with the outputs of their final runs; \
-             for other tasks ask their origins",
+            "retained tasks that {} accepted, with the outputs of their final runs; for other tasks ask their origins",
             self.parts.members.region(self.parts.mesh.me())
         );
         let mut page = DatumPlacesView { digest: digest.to_string(), scope, items: Vec::new(), next_page_token: None };

@@ -128,7 +128,8 @@ impl TaskService {
     /// The record of a read at `from`. A ticket's holder is one of this region's users, and has that in its name.
     fn entry_of(&self, from: MemberId, read: &Read) -> AuditEntry {
         let region = self.parts.members.region(from);
-        let user = printable(&read.principal);
+        let key = read.task.and_then(|id| self.read_model().key_for(from, id));
+        let user = printable(&key.map_or_else(|| read.principal.clone(), |key| key.decrypt_text(&read.principal)));
         let task = read.task.and_then(|id| self.get(id).ok());
 
         let mut entry = AuditEntry {
