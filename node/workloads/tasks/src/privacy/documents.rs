@@ -14,6 +14,7 @@ use consensus_core::negotiation::{Attempt, read_document};
 use consensus_core::privacy::{KeySlot, Privacy, with_run_terms};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::JobFeatures;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use node_artifacts::{ArtifactStore, SealKey};
@@ -202,7 +203,9 @@ impl DocumentDelivery {
         let leased =
             read_model.records().leases_of(task).map_err(|it| Reason::new(ReasonCode::Internal, it.to_string()))?;
         let features = leased.iter().find(|it| it.attempt == lease.key).map(|it| it.facts.profile.needs.features);
-        let needed = read_document(&document).ok().map(|spec| spec.features());
+        // A holder or this region may have changed these terms for one run, as for the notice of spot capacity.
+        let of_terms = JobFeatures::GRACE_PERIOD.with(JobFeatures::SPOT);
+        let needed = read_document(&document).ok().map(|spec| spec.features().without(of_terms));
         if !features.zip(needed).is_some_and(|(features, needed)| features.contains(needed)) {
             return Err(invalid("the task's document needs features that its lease lacks"));
         }
