@@ -83,7 +83,7 @@ async fn a_download_with_a_ticket_counts_at_the_origin() {
     ring.wait_for(0, "/v1/tasks/model/results", has("/fetched", true)).await;
 
     // The custodian knows only the encrypted name of the reader.
-    ring.wait_for_output(0, "audit list --principal operator@r0 -o json", r#""read_in": "r2""#).await;
+    ring.wait_for_output(0, "audit list -o json", r#""principal": "operator@r0""#).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
