@@ -140,7 +140,9 @@ test('a live log is shown across its gap, and a task that waits for it has a pag
   await openAs(page, 'admin', `/tasks/${waiting}`);
   await expect(page.getByRole('alert')).toContainText('The task waits for other tasks');
   await expect(page.getByRole('link', { name: `See task ${id}` })).toHaveAttribute('href', `/tasks/${id}?tab=logs`);
-  await expect(page.locator('.tab-links a')).toHaveText(['Summary', 'Logs', 'Document']);
+  await expect(page.locator('.tab-links a')).toHaveText(['Summary', 'Logs', 'Document', 'Lineage']);
+  await page.getByRole('link', { name: 'Lineage' }).click();
+  await expect(page.getByRole('button', { name: /patient/ })).toBeVisible();
 
   await expect.poll(async () => (await call('GET', `/v1/tasks/${id}/logs:size`)).stdout_bytes).toBe((4 << 20) + 5);
   await page.goto(`/tasks/${id}?tab=logs&find=last`);
