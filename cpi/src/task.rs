@@ -19,7 +19,8 @@ pub use job::TaskDocument;
 pub use schema::document_schema;
 pub use validate::{
     ARGUMENT_BYTES_MAX, FILES_MAX, FieldError, GRACE_PERIOD_MS_MAX, MEMORY_BYTES_MIN, PATH_BYTES_MAX, RANKS_MAX,
-    VARIANTS_MAX, VOLUMES_MAX, is_run_path, is_variable_name, is_volume_name, path_warnings, validate, validate_task,
+    VARIANTS_MAX, VOLUMES_MAX, is_run_path, is_variable_name, is_volume_name, obstacle_to_reuse, path_warnings,
+    validate, validate_task,
 };
 
 use crate::ids::{ContentDigest, RegionName};

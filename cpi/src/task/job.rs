@@ -11,6 +11,7 @@ mod json;
 mod models;
 mod notify;
 mod omitted;
+mod pipelines;
 mod sweep;
 mod variables;
 mod volumes;
@@ -26,6 +27,7 @@ pub(super) use json::{InputKind, is_upload};
 pub use models::{Hub, ModelInput, ModelSource};
 pub use notify::{Notification, NotifyEvent};
 pub use omitted::Amount;
+pub use pipelines::{DatasetPath, EachPlan, FILE_VARIABLE};
 pub use sweep::{Sweep, SweepError};
 pub use variables::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
 pub use volumes::{LastingVolume, VolumeSite};
@@ -124,6 +126,21 @@ pub struct JobOptions {
     /// in place of `{lr}`, and as a variable.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sweep: Vec<String>,
+    /// Runs the task once for each file of a dataset that matches a pattern, as in `data:raw/*/*.jsonl`. An element gets
+    /// only its file, whose path is in place of `{file}`, and in the variable `file`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub each: Option<String>,
+    /// With `each`, skips the files for which the latest version of the output dataset has the results of the same recipe.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reuse: bool,
+    /// What the origin has decided about `each`. Users cannot write it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub each_plan: Option<Box<EachPlan>>,
+    /// The paths in datasets that have become ordinary inputs. Users cannot write it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub taken_parts: Vec<DatasetInput>,
     /// Tasks that must succeed first, by id, short id or name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,
@@ -155,6 +172,9 @@ pub struct JobOptions {
     /// The `inputs` whose `from` is `task:TASK/OUTPUT`. The origin replaces them with files and folders.
     #[serde(skip)]
     pub task_inputs: Vec<TaskInput>,
+    /// The `inputs` whose `from` is `data:NAME/PATH`. The origin replaces them with files and folders.
+    #[serde(skip)]
+    pub dataset_parts: Vec<DatasetInput>,
     /// The `inputs` whose `from` is `data:NAME`.
     #[serde(skip)]
     pub datasets: Vec<DatasetInput>,

@@ -29,7 +29,7 @@ impl JsonSchema for TaskDocument {
             input["properties"]["from"]["description"] = json!(
                 "A file, folder or pattern on the submitter's machine, which the CLI uploads; an `s3://`, `https://` \
                  or `http://` URL; a model, `hf://OWNER/NAME[@REVISION]` or `modelscope://...`; `task:TASK/OUTPUT`; \
-                 or a dataset, `data:NAME[@VERSION]`."
+                 or a dataset or a path in one, `data:NAME[@VERSION][/PATH]`."
             );
             let patterns = |what: &str| json!({ "type": "array", "items": { "type": "string" }, "description": what });
             input["properties"]["include"] = patterns("For a model: patterns of the files to take. Default: all.");

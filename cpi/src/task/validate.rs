@@ -4,10 +4,12 @@ mod checkpoint;
 mod environment;
 mod files;
 mod options;
+mod pipelines;
 mod shared_folder;
 mod variables;
 
 pub use options::GRACE_PERIOD_MS_MAX;
+pub use pipelines::obstacle_to_reuse;
 pub use variables::path_warnings;
 
 use super::job::JobOptions;

@@ -45,7 +45,7 @@ def test_a_version_is_explained_downloaded_and_made_again(client: Client) -> Non
     client.download("data:made@1/sub", "part")
     assert files_in("code") == {"make.sh": script}
     assert files_in("part") == {"sub/text": "old\n"}
-    with pytest.raises(CausewayError, match="no file in 'su'"):
+    with pytest.raises(CausewayError, match='no file or folder "su"'):
         client.download("data:made@1/su", "part")
 
     same = client.wait(client.rerun("data:made@1"))

@@ -45,3 +45,27 @@ def test_only_unchanged_files_of_the_last_version_are_removed(tmp_path: Path, mo
     for deletes_all, expected in [(False, ["edited", "new", "notes"]), (True, ["new"])]:
         remove_leftovers(root, "rows", write(root, {"new": ""}), deletes_all)
         assert sorted(path.name for path in root.iterdir()) == expected
+
+
+def test_an_appended_file_is_the_only_one_that_runs_again(tmp_path: Path) -> None:
+    write(tmp_path, {"jan/a": "one", "b": "two"})
+    document = {
+        "name": "sdk-each",
+        "each": "data:sdk-months/*/*",
+        "reuse": True,
+        "run": 'mkdir out; cp "$file" out',
+        "outputs": [{"path": "out/", "to": "data:sdk-copies"}],
+    }
+
+    with Client() as client:
+        client.put_dataset("sdk-months/jan", tmp_path / "jan")
+        client.wait(client.submit(document), timeout=120)
+        client.put_dataset("sdk-months/feb/", tmp_path / "b")
+        again = client.wait(client.rerun("sdk-each", latest=True), timeout=120)
+
+        written = client.download_dataset("data:sdk-copies/a", tmp_path / "got")
+        client.delete_dataset("sdk-months")
+        client.delete_dataset("sdk-copies")
+
+    assert again.raw["array"]["summary"] == "1 succeeded, 1 reused"
+    assert [path.read_text() for path in written] == ["one"]

@@ -30,6 +30,9 @@ pub(super) async fn a_command_runs_with_the_current_folder_and_its_results_come_
     let (code, stdout, stderr) = run(&project, "task run task.yaml --env B --wait --logs");
     assert_eq!((code, stdout.lines().next()), (0, Some("documentshell")), "{stderr}");
 
+    let (code, stdout, stderr) = run(&project, "run --env B task.yaml");
+    assert_eq!((code, stdout.as_str()), (0, "documentshell\n"), "{stderr}");
+
     a_terminal_shows_the_program_and_not_the_protocol(ring, &project);
     a_follower_that_is_behind_gets_every_attempt(ring).await;
 
@@ -47,7 +50,7 @@ pub(super) async fn a_command_runs_with_the_current_folder_and_its_results_come_
 
     for (folder, line, expected) in [
         (home.path(), "run -- true", "your home folder"),
-        (&project, "run task.yaml", "causeway task run task.yaml"),
+        (&project, "run task.yaml --env B", "causeway run --env B task.yaml"),
         (&project, "run --env ABSENT_VARIABLE -- true", "no such variable"),
         (&project, "run --time 4:00 -- true", "max_runtime"),
         (&project, "run --gpus A1000:1 -- true", "no chip"),

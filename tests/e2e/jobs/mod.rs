@@ -26,6 +26,7 @@ mod models;
 mod names;
 mod new_chip;
 mod object_storage;
+mod pipelines;
 mod places;
 mod python;
 mod references;

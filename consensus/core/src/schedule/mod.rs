@@ -53,6 +53,17 @@ pub enum Action {
     Create(u32),
     /// Cancel the task of the element at this position.
     Cancel(u32),
+    /// Merge the outputs of the elements, which have all succeeded. Answer with [`Schedule::merged`].
+    Merge,
+}
+
+/// Where a schedule is with [`Action::Merge`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Merging {
+    /// It has succeeded, or is not needed.
+    Done,
+    Due,
+    InFlight,
 }
 
 /// Why an action failed.
@@ -75,6 +86,7 @@ pub struct Schedule {
     live: BTreeSet<u32>,
     to_cancel: BTreeSet<u32>,
     is_preparing: bool,
+    merging: Merging,
     /// The latest temporary failure, until an action succeeds.
     obstacle: Option<Reason>,
     is_paused: bool,
@@ -115,6 +127,7 @@ impl Schedule {
             live,
             to_cancel: BTreeSet::new(),
             is_preparing: false,
+            merging: Merging::Done,
             obstacle: None,
             is_paused: false,
             suspension: None,
@@ -125,6 +138,28 @@ impl Schedule {
         };
         schedule.apply_stop();
         schedule
+    }
+
+    /// Makes a new schedule begin with [`Action::Prepare`], even if it has no dependencies.
+    pub fn require_preparation(&mut self) {
+        self.snapshot.is_prepared = false;
+    }
+
+    /// Lets the array succeed only after [`Action::Merge`]. This is not part of the snapshot, so the action may be
+    /// repeated after a crash.
+    pub fn require_merge(&mut self) {
+        self.merging = Merging::Due;
+    }
+
+    /// Whether every element has succeeded, and only [`Action::Merge`] is left.
+    pub fn awaits_merge(&self) -> bool {
+        self.merging != Merging::Done && self.count(TaskState::Succeeded) == self.total()
+    }
+
+    /// The result of [`Action::Merge`].
+    pub fn merged(&mut self, result: Result<(), Failure>) {
+        self.merging = if result.is_ok() { Merging::Done } else { Merging::Due };
+        self.settle(result.err());
     }
 
     /// The state to persist.
@@ -215,7 +250,7 @@ impl Schedule {
     /// Ends the elements that wait, because the array's budget is used up. Does nothing while an element is placed,
     /// whose run may yet turn out to be free.
     pub fn stop_unpaid(&mut self, detail: &str) {
-        if !self.state().is_ended() && self.queued().len() == self.live.len() {
+        if self.ended() < self.total() && self.queued().len() == self.live.len() {
             self.stop(Reason::new(ReasonCode::BudgetExceeded, detail));
         }
     }
@@ -265,6 +300,8 @@ impl Schedule {
             let has_begun =
                 self.ended() + waiting < len || self.count(TaskState::Succeeded) + self.count(TaskState::Failed) > 0;
             if has_begun { TaskState::Running } else { TaskState::Pending }
+        } else if self.awaits_merge() {
+            self.stopped_state().filter(|_| self.merging == Merging::Due).unwrap_or(TaskState::Finishing)
         } else if self.count(TaskState::Succeeded) == len {
             TaskState::Succeeded
         } else if self.is_cancelled() || self.count(TaskState::Cancelled) == len {
@@ -367,14 +404,14 @@ impl Schedule {
         }
     }
 
-    /// Gives the failed and cancelled elements another round, and returns their number. Does nothing while a
-    /// cancellation is in progress.
+    /// Gives the failed and cancelled elements another round, and returns their number. A merge that has failed
+    /// counts as one. Does nothing while a cancellation is in progress.
     pub fn retry(&mut self) -> u32 {
         if self.is_cancelled() && !self.state().is_ended() {
             return 0;
         }
         self.expand();
-        let mut retried = 0;
+        let mut retried = u32::from(self.awaits_merge() && self.state().is_ended());
         for position in 0..self.snapshot.elements.len() {
             let element = &mut self.snapshot.elements[position];
             let round = element.round.checked_add(element.is_created.into());
@@ -397,6 +434,14 @@ impl Schedule {
         if let Some(position) = self.to_cancel.pop_first() {
             return Some(Action::Cancel(position));
         }
+        if self.awaits_merge() {
+            if self.merging == Merging::InFlight || self.is_paused || self.snapshot.stopped.is_some() {
+                return None;
+            }
+            self.merging = Merging::InFlight;
+            return Some(Action::Merge);
+        }
+
         let Snapshot { after, stopped, .. } = &self.snapshot;
         if stopped.is_some()
             || self.is_paused

@@ -33,6 +33,7 @@ impl World {
         }
         match self.in_flight.swap_remove(self.rng.random_range(0..self.in_flight.len())) {
             Action::Prepare => self.schedule.prepared(failure.map_or(Ok(()), Err)),
+            Action::Merge => self.schedule.merged(failure.map_or(Ok(()), Err)),
             Action::Create(position) => {
                 if failure.is_none() {
                     assert_eq!(self.dependency, TaskState::Succeeded, "created before its dependency succeeded");
@@ -222,4 +223,28 @@ fn a_used_up_budget_ends_the_waiting_elements_once_none_runs() {
     assert_eq!((schedule.poll_action(), schedule.poll_action()), (Some(Action::Cancel(1)), None));
     schedule.observe(1, TaskState::Cancelled);
     assert_eq!((schedule.state(), schedule.is_unpaid()), (TaskState::Failed, true));
+}
+
+#[test]
+fn an_array_with_a_merge_succeeds_only_after_it() {
+    let mut schedule = Schedule::new(1, 1, BTreeSet::new());
+    schedule.require_merge();
+    assert_eq!(schedule.poll_action(), Some(Action::Create(0)));
+    schedule.created(0, Ok(TaskState::Succeeded));
+    assert_eq!((schedule.poll_action(), schedule.poll_action()), (Some(Action::Merge), None));
+
+    schedule.merged(Err(Failure::Temporary(ReasonCode::Busy.into())));
+    schedule.stop_unpaid("no element needs money");
+    assert_eq!((schedule.state(), schedule.poll_action()), (TaskState::Finishing, None));
+
+    schedule.resume();
+    assert_eq!(schedule.poll_action(), Some(Action::Merge));
+    schedule.merged(Err(Failure::Permanent(ReasonCode::InvalidTask.into())));
+    assert_eq!(schedule.state(), TaskState::Failed);
+
+    assert_eq!((schedule.retry(), schedule.poll_action()), (1, Some(Action::Merge)));
+    schedule.cancel();
+    assert_eq!(schedule.state(), TaskState::Finishing, "the version may yet be written");
+    schedule.merged(Ok(()));
+    assert_eq!(schedule.state(), TaskState::Succeeded);
 }

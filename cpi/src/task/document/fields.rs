@@ -103,6 +103,8 @@ pub(super) const TASK: &[Field] = &[
     optional("shared_folder", Shape::Folder, "checkpoints"),
     optional("array", Shape::Array, "{ indices: 0-999, concurrency: 10 }"),
     optional("sweep", TEXTS, r#"["lr=0.1,0.01", "seed=1..5"]"#),
+    optional("each", Shape::Text, r#""data:raw/*/*.jsonl""#),
+    optional("reuse", Shape::Flag, "true"),
     optional("after", TEXTS, "[prepare]"),
     optional("after_any", TEXTS, "[sweep]"),
     optional("max_failures", U32, "5"),

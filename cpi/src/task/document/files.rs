@@ -115,7 +115,8 @@ fn default_path(from: &str) -> String {
         None => path.to_owned(),
     };
     if let Some(dataset) = from.strip_prefix(DATASET_SCHEME) {
-        return dataset.split('@').next().unwrap_or_default().to_owned();
+        let (dataset, path) = dataset.split_once('/').unwrap_or((dataset, ""));
+        return folder_path(&format!("{}/{path}", dataset.split('@').next().unwrap_or_default()));
     }
     if let Some((_, model)) = Hub::of(from) {
         return last_name(model.split('@').next().unwrap_or_default());

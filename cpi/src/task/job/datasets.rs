@@ -165,7 +165,7 @@ mod tests {
             ("inputs: [{ path: ., from: 'data:a' }]", "inside the run's directory"),
             ("inputs: [data:A]", "a dataset's name"),
             ("outputs: [{ path: a, to: 'data:a@2' }]", "next version"),
-            ("array: 0-3\noutputs: [{ path: a, to: 'data:a' }]", "array"),
+            ("inputs: [data:a, data:a/b]", "read-only"),
         ] {
             let errors = validate_task(&task(fields), &Dictionary::first()).unwrap_err();
             assert!(errors.iter().any(|error| error.message.contains(message)), "{fields}: {errors:?}");

@@ -21,6 +21,10 @@ const OPTION_FIELDS: &[&str] = &[
     "price_per_tonne",
     "array",
     "sweep",
+    "each",
+    "reuse",
+    "each_plan",
+    "taken_parts",
     "after",
     "after_any",
     "max_failures",
@@ -36,6 +40,7 @@ pub(in crate::task) enum InputKind {
     Folder,
     Download,
     Task,
+    DatasetPart,
     Dataset,
     Model,
 }
@@ -51,7 +56,7 @@ impl InputKind {
         } else if from.starts_with("task:") && entry["digest"].is_null() {
             Self::Task
         } else if from.starts_with(DATASET_SCHEME) && entry["digest"].is_null() {
-            Self::Dataset
+            if from.contains('/') { Self::DatasetPart } else { Self::Dataset }
         } else if Hub::of(from).is_some() {
             Self::Model
         } else {
@@ -112,7 +117,7 @@ fn merge(document: &TaskDocument) -> serde_json::Result<Map<String, Value>> {
     for TaskInput { path, task, output } in &job.task_inputs {
         append("inputs", json!({ "path": path, "from": format!("task:{task}/{output}") }));
     }
-    for dataset in &job.datasets {
+    for dataset in job.dataset_parts.iter().chain(&job.datasets) {
         append("inputs", to_value(dataset)?);
     }
     for model in &job.models {
@@ -146,6 +151,7 @@ fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
                 InputKind::File => inputs.push(entry),
                 InputKind::Folder => job.folders.push(from_value(entry)?),
                 InputKind::Download => job.downloads.push(from_value(entry)?),
+                InputKind::DatasetPart => job.dataset_parts.push(from_value(entry)?),
                 InputKind::Dataset => job.datasets.push(from_value(entry)?),
                 InputKind::Model => job.models.push(from_value(entry)?),
                 InputKind::Task => {

@@ -92,7 +92,7 @@ impl Sweep {
     }
 
     /// The array that has all combinations.
-    pub(super) fn array(&self) -> TaskArray {
+    pub fn array(&self) -> TaskArray {
         TaskArray { indices: format!("0-{}", self.combinations() - 1), concurrency: None }
     }
 
@@ -125,11 +125,16 @@ impl Sweep {
 
     /// The name of an element, as in `train[lr=0.1,seed=4]`.
     fn element_name(&self, name: &str, index: u32) -> String {
-        let room = NAME_CHARS_MAX - "[]".len();
-        let label: String = self.label(index).chars().take(room - name.chars().count().min(STEM_CHARS_MIN)).collect();
-        let stem: String = name.chars().take(room - label.chars().count()).collect();
-        format!("{stem}[{label}]")
+        labelled_name(name, &self.label(index))
     }
+}
+
+/// `name[label]`, with both shortened to fit a task's name.
+pub(super) fn labelled_name(name: &str, label: &str) -> String {
+    let room = NAME_CHARS_MAX - "[]".len();
+    let label: String = label.chars().take(room - name.chars().count().min(STEM_CHARS_MIN)).collect();
+    let stem: String = name.chars().take(room - label.chars().count()).collect();
+    format!("{stem}[{label}]")
 }
 
 fn shortened(text: &str) -> String {
@@ -203,18 +208,21 @@ impl TaskDocument {
     /// Turns a sweep into its element `index`. The values go into the command, the paths, the variables and the name.
     pub fn select_sweep_element(&mut self, index: u32) {
         let Some(sweep) = Sweep::of(&std::mem::take(&mut self.job.sweep)) else { return };
-        let values = sweep.values(index);
+        self.apply_values(&sweep.values(index));
+        self.spec.name = sweep.element_name(&self.spec.name, index);
+    }
 
+    /// Writes each value in place of its `{name}`, and sets it as a variable.
+    pub(super) fn apply_values(&mut self, values: &[(&str, &str)]) {
         let Self { spec, job } = self;
         let of_variants = spec.variants.iter_mut().flat_map(|variant| &mut variant.command);
         let words = spec.command.iter_mut().chain(of_variants).chain(job.args.iter_mut().flatten());
         for text in words.chain(spec.env.values_mut()) {
-            *text = substitute(text, &values);
+            *text = substitute(text, values);
         }
-        self.each_path(|_, _, _, text| *text = substitute(text, &values));
+        self.each_path(|_, _, _, text| *text = substitute(text, values));
 
         self.spec.env.extend(values.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
-        self.spec.name = sweep.element_name(&self.spec.name, index);
     }
 }
 

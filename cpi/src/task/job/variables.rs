@@ -133,9 +133,10 @@ impl TaskDocument {
         let inputs = (spec.inputs.iter_mut().map(|input| &mut input.path))
             .chain(job.folders.iter_mut().map(|input| &mut input.path))
             .chain(job.downloads.iter_mut().map(|input| &mut input.path))
-            .chain(job.task_inputs.iter_mut().map(|input| &mut input.path));
+            .chain(job.task_inputs.iter_mut().map(|input| &mut input.path))
+            .chain(job.dataset_parts.iter_mut().map(|input| &mut input.path));
         inputs.enumerate().for_each(|(at, path)| visit("inputs", at, "path", path));
-        let first_mounted = first_download + job.downloads.len() + job.task_inputs.len();
+        let first_mounted = first_download + job.downloads.len() + job.task_inputs.len() + job.dataset_parts.len();
         (first_mounted..).zip(job.mounted_paths_mut()).for_each(|(at, path)| visit("inputs", at, "path", path));
         let outputs = spec.outputs.iter_mut().map(|output| &mut output.path);
         let outputs = outputs.chain(job.uploads.iter_mut().map(|output| &mut output.path));
@@ -147,6 +148,7 @@ impl TaskDocument {
         lasting.for_each(|(at, volume)| visit("volumes", at, "path", &mut volume.path));
         job.checkpoint.iter_mut().for_each(|checkpoint| visit("checkpoint", 0, "path", &mut checkpoint.path));
         job.checkpoint_paths.iter_mut().for_each(|path| visit("checkpoint", 0, "paths", path));
+        (0..).zip(&mut job.taken_parts).for_each(|(at, part)| visit("taken_parts", at, "path", &mut part.path));
     }
 
     /// Replaces the variables in the paths of the run's directory and in URLs.

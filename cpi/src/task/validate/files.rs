@@ -1,9 +1,10 @@
 //! Validates inputs, outputs and volumes.
 //!
-//! Entries are numbered as in the canonical JSON form: files, folders, downloads, outputs of other tasks, datasets, then models.
+//! Entries are numbered as in the canonical JSON form: files, folders, downloads, outputs of other tasks, paths in
+//! datasets, datasets, then models.
 
 use super::{Check, FILES_MAX, VOLUMES_MAX, is_run_path, is_variable_name, is_volume_name};
-use crate::task::job::{DatasetRef, JobOptions, ModelSource, is_url};
+use crate::task::job::{DatasetPath, DatasetRef, JobOptions, ModelSource, is_url};
 use crate::task::{InputFile, TaskSpec};
 use std::collections::BTreeSet;
 
@@ -35,6 +36,7 @@ fn input_paths<'a>(task: &'a TaskSpec, job: &'a JobOptions) -> Vec<(&'a str, boo
         .chain(job.folders.iter().map(|folder| (folder.path.as_str(), true)))
         .chain(job.downloads.iter().map(|download| (download.path.as_str(), is_prefix(&download.from))))
         .chain(job.task_inputs.iter().map(|input| (input.path.as_str(), is_folder(&input.output))))
+        .chain(job.dataset_parts.iter().map(|input| (input.path.as_str(), true)))
         .chain(job.mounted_paths().map(|path| (path.as_str(), true)))
         .collect()
 }
@@ -92,7 +94,19 @@ impl Check<'_> {
 
     /// Checks the names of datasets, and that nothing else goes into a read-only folder.
     pub(super) fn datasets(&mut self, task: &TaskSpec, job: &JobOptions) {
-        let first = task.inputs.len() + job.folders.len() + job.downloads.len() + job.task_inputs.len();
+        let first_part = task.inputs.len() + job.folders.len() + job.downloads.len() + job.task_inputs.len();
+        for (index, input) in (first_part..).zip(&job.dataset_parts) {
+            let at = format!("inputs[{index}].from");
+            match input.from.parse::<DatasetPath>() {
+                Ok(part) => self.unless(!part.path.is_empty(), &at, "write data:NAME, or data:NAME/PATH"),
+                Err(message) => self.wrong(at, message),
+            }
+            if input.path == "." {
+                self.path(&format!("inputs[{index}].path"), &input.path);
+            }
+        }
+
+        let first = first_part + job.dataset_parts.len();
         for (index, input) in (first..).zip(&job.datasets) {
             if let Err(message) = input.from.parse::<DatasetRef>() {
                 self.wrong(format!("inputs[{index}].from"), message);
@@ -119,9 +133,6 @@ impl Check<'_> {
             let message = match output.to.parse::<DatasetRef>() {
                 Err(message) => message,
                 Ok(dataset) if dataset.version.is_some() => "write data:NAME; the output gets the next version".into(),
-                Ok(_) if job.array.is_some() => {
-                    "an array cannot write a dataset; add a task that takes its outputs with `from: task:`".into()
-                }
                 Ok(dataset) if names.insert(dataset.name.clone()) => continue,
                 Ok(_) => "another output goes to this dataset".into(),
             };

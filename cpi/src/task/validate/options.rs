@@ -59,9 +59,10 @@ impl Check<'_> {
             self.unless(array.concurrency != Some(0), "array.concurrency", "at least 1");
         }
         self.sweep(task, job);
+        self.each(task, job);
         self.unless(job.max_failures != Some(0), "max_failures", "at least 1, which stops at the first failure");
         let message = "this is for arrays; `retry.max_attempts` limits the runs of one task";
-        self.unless(job.max_failures.is_none() || job.array.is_some(), "max_failures", message);
+        self.unless(job.max_failures.is_none() || job.array.is_some() || job.each.is_some(), "max_failures", message);
         if let Some(folder) = &job.element_inputs {
             self.path("element_inputs", folder);
             self.unless(job.array.is_some(), "element_inputs", "this is for arrays");

@@ -22,6 +22,9 @@ pub struct DatasetView {
     /// not wait for the node to hash them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed_digest: Option<String>,
+    /// After a fetch with `path`: the positions of the manifest's `archives` that have entries at or below it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archives_of_path: Option<Vec<u32>>,
     /// The size of `digest` and of its parts. Absent for a folder of the site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<u64>,
@@ -173,6 +176,13 @@ pub struct NewDataset {
     /// With `from`, also accept a task that failed or was cancelled, and take whichever of those outputs it returned.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
+    /// Makes the content this folder of the latest version, such as `feb`, and keeps that version's other files and its
+    /// restrictions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// With `path`: the content has one file, which gets that path itself.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub as_file: bool,
     /// The number of regions that are to store it, 1 to 3. Default: as the task, or else as the latest version, or 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,

@@ -16,6 +16,8 @@ pub const BATCH_FIELDS: &[&str] = &[
     "checkpoint",
     "shared_folder",
     "sweep",
+    "each",
+    "reuse",
     "array",
     "after",
     "after_any",

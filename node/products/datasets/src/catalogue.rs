@@ -5,7 +5,8 @@ use crate::egress::Cover;
 use crate::holdings::put_removal;
 use crate::protocol::{Access, CACHED, CopyStatus, GRANT, Grant, Open, Opened, ticket};
 use crate::rows::{
-    Content, DROPS, NUMBERS, ORDERS, Order, PURCHASES, REMOVALS, StoredCopy, VERSIONS, Version, VersionKey, version_key,
+    Content, DROPS, NUMBERS, ORDERS, OUTPUTS_BY_FILE, Order, PURCHASES, REMOVALS, StoredCopy, VERSIONS, Version,
+    VersionKey, version_key,
 };
 use crate::{Datasets, failed};
 use adapter_contract::sync::lock;
@@ -15,7 +16,7 @@ use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::residency::admits;
-use cpi::task::job::{DATASET_SCHEME, DatasetRef, PinnedDataset};
+use cpi::task::job::{DATASET_SCHEME, DatasetRef, FolderInput, PinnedDataset};
 use futures::future::join_all;
 use node_api::access::Owner;
 use node_api::datasets::{DatasetChargeView, DatasetCopyView, DatasetView};
@@ -23,7 +24,8 @@ use node_api::places::Restrictions;
 use node_api::problem::{ApiError, Code};
 use node_api::time::{now_ms, rfc3339};
 use node_storage::restore::take_skipped;
-use node_tasks::service::datasets::{DatasetCatalogue, ResultFolder, StoredVersion};
+use node_tasks::service::datasets::{DatasetCatalogue, MergedOutputs, ResultFolder, StoredVersion};
+use node_tasks::service::pipelines::OutputsByFile;
 use std::collections::BTreeSet;
 
 /// Maximum number of versions in a project, over all its datasets.
@@ -107,9 +109,34 @@ impl Datasets {
         &self,
         project: &str,
         dataset: &DatasetRef,
-        mut new: Version,
+        new: Version,
     ) -> Result<(Entry, bool), ApiError> {
         let _lock = self.catalogue_lock.lock().await;
+        self.add_locked(project, dataset, new).await
+    }
+
+    /// Like [`Self::add`], for a version that was made from `base`. Returns `None` if that is no longer the latest.
+    pub(crate) async fn add_after(
+        &self,
+        project: &str,
+        dataset: &DatasetRef,
+        base: Option<&Entry>,
+        new: Version,
+    ) -> Result<Option<(Entry, bool)>, ApiError> {
+        let _lock = self.catalogue_lock.lock().await;
+        let latest = self.versions(project, dataset)?.pop();
+        if latest.as_ref().map(|(key, _)| key) != base.map(|(key, _)| key) {
+            return Ok(None);
+        }
+        self.add_locked(project, dataset, new).await.map(Some)
+    }
+
+    async fn add_locked(
+        &self,
+        project: &str,
+        dataset: &DatasetRef,
+        mut new: Version,
+    ) -> Result<(Entry, bool), ApiError> {
         let facts = |it: &Version| {
             (it.content, it.site_folder.clone(), it.pools.clone(), it.residency.clone(), it.classifications.clone())
         };
@@ -186,6 +213,7 @@ impl Datasets {
         for (key, version) in &versions {
             VERSIONS.delete(&mut batch, key);
             ORDERS.delete_within(&mut batch, &version.id);
+            OUTPUTS_BY_FILE.delete(&mut batch, &version.id);
             lock(&self.obstacles).remove(&version.id);
             for member in version.regions().into_iter().chain([self.me]) {
                 let Some(content) = version.content_for(member) else { continue };
@@ -518,6 +546,26 @@ impl DatasetCatalogue for Datasets {
         let version = Version::of_result(folder);
         self.check_admits(&dataset.name, &version, self.me).map_err(refused)?;
         self.add(project, dataset, version).await.map(drop).map_err(refused)
+    }
+
+    async fn add_merged(&self, project: &str, dataset: &DatasetRef, outputs: MergedOutputs) -> Result<(), Reason> {
+        self.add_outputs(project, dataset, outputs).await
+    }
+
+    async fn folder_at_home(
+        &self,
+        project: &str,
+        version: &DatasetRef,
+        buyer: Option<&str>,
+    ) -> Result<FolderInput, Reason> {
+        let deleted = || Reason::new(ReasonCode::InputLost, format!("the dataset {version} was deleted"));
+        let entry = self.versions(project, version)?.pop().ok_or_else(deleted)?;
+        self.stored_folder(&entry, buyer).await
+    }
+
+    fn outputs_by_file(&self, project: &str, version: &DatasetRef) -> Result<Option<OutputsByFile>, Reason> {
+        let Some((_, version)) = self.versions(project, version)?.pop() else { return Ok(None) };
+        OUTPUTS_BY_FILE.get(self.records(), &version.id).map_err(failed)
     }
 
     fn restrictions_of_content(

@@ -26,6 +26,7 @@ mod keepers;
 mod orders;
 mod orphans;
 mod outputs;
+mod pipelines;
 mod protocol;
 mod purge;
 mod quote;

@@ -1,13 +1,14 @@
 //! `/v1/datasets`, for the project that `X-Project` names.
 
+mod appending;
 mod cache;
 mod copies;
 
 use crate::catalogue::{Entry, reference};
-use crate::quote::accepted;
 use crate::rows::{Content, VERSIONS, Version};
 use crate::transfer::manifest_of;
 use crate::{Datasets, failed, random_id};
+use appending::{Added, CopyTerms};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
@@ -156,6 +157,7 @@ impl Datasets {
             return Err(wrong("up_to", "expected the `costs` of a quote"));
         }
 
+        appending::placement_of(new)?;
         if new.partial && new.from.is_none() {
             return Err(wrong("partial", "is only for the outputs of a task"));
         }
@@ -325,6 +327,7 @@ async fn put(
     let (project, datasets) = (owner.project, datasets?.0);
     let mut version = datasets.next_version(&owner, &dataset, &new).await?;
 
+    let placement = appending::placement_of(&new)?;
     let states_residency = new.residency.is_some();
     let states_classifications = new.classifications.is_some();
     match (new.site_folder, new.digest, new.size_bytes) {
@@ -363,18 +366,17 @@ async fn put(
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
 
-    // A stated number of copies is an order, which needs no quote.
-    let mut obstacle = None;
-    if new.copies.is_some() {
-        version.up_to = new.up_to.clone();
-    } else {
-        let quote = datasets.quote_next(&owner, &dataset, version.clone()).await;
-        version.up_to = accepted(&quote, new.up_to.clone());
-        obstacle = quote.one_copy;
-    }
-
     let source = version.task.zip(new.from.as_deref());
-    let (entry, is_new) = datasets.add(project, &dataset, version).await?;
+    let terms = CopyTerms { is_ordered: new.copies.is_some(), up_to: new.up_to.clone() };
+    let Added { entry, is_new, obstacle } = match placement {
+        Some(placement) => datasets.add_in_place(&owner, &dataset, version, &placement, &terms).await?,
+        None => {
+            let obstacle = datasets.limit_copies(&owner, &dataset, &mut version, &terms).await;
+            let (entry, is_new) = datasets.add(project, &dataset, version).await?;
+            Added { entry, is_new, obstacle }
+        }
+    };
+
     if let Some((task, from)) = source {
         let output = from.split_once('/').map_or("", |(_, output)| output);
         if let Err(error) = datasets.tasks()?.note_promoted(task, output).await {
@@ -507,10 +509,18 @@ async fn delete(
     deletion_response(&datasets, members, query.purge).await
 }
 
+/// Options of a fetch.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct FetchQuery {
+    /// A file or folder of the version. Once it can be downloaded, `archives_of_path` names the archives that it needs.
+    path: Option<String>,
+}
+
 /// Makes a version's manifest and parts downloadable from `/v1/artifacts`. If only other regions store it, it is copied
 /// here first.
 #[utoipa::path(post, path = "/v1/datasets/{dataset}/fetch", tag = "datasets",
-    params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version")),
+    params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version"), FetchQuery),
     responses(
         (status = 200, description = "It can be downloaded", body = DatasetView),
         (status = 202, description = "It is being copied here, as `copying` shows", body = DatasetView)))]
@@ -519,12 +529,20 @@ async fn fetch(
     datasets: Served,
     creator: Creator,
     Path(dataset): Path<String>,
+    Query(query): Query<FetchQuery>,
 ) -> Result<(StatusCode, Json<DatasetView>), ApiError> {
     let (project, datasets) = (creator.owner(&state, Permission::Outputs)?.project, datasets?.0);
     let entry = datasets.entry(project, &dataset).await?;
     if entry.1.stored_in.contains(&datasets.me) && datasets.verify(datasets.me, entry.1.id).await? {
         let mut view = datasets.view(&entry)?;
         view.copying.clear();
+
+        if let Some(path) = &query.path {
+            let tree = datasets.tree_of(&entry).await?;
+            tree.get(path)
+                .ok_or_else(|| ApiError::not_found(format!("file or folder {path:?} in {}", view.reference)))?;
+            view.archives_of_path = Some(tree.archives_of(path));
+        }
         return Ok((StatusCode::OK, Json(view)));
     }
     datasets.check_copies_in(datasets.me);

@@ -9,6 +9,7 @@ use node_api::spending::CostEstimate;
 use node_artifacts::SealKey;
 use node_storage::{Table, tables};
 use node_tasks::service::datasets::ResultFolder;
+use node_tasks::service::pipelines::OutputsByFile;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -24,6 +25,9 @@ pub(crate) const COPIES: Table<(MemberId, TaskId), StoredCopy> = Table::versione
 pub(crate) const ORDERS: Table<(TaskId, MemberId), Order> = Table::versioned::<1>(tables::DATASET_STATE).under(b"c");
 /// The deletions that a region has yet to confirm, by region and version id.
 pub(crate) const DROPS: Table<(MemberId, TaskId), Content> = Table::versioned::<1>(tables::DATASET_STATE).under(b"d");
+/// What `reuse` needs to know of the versions that an array with `each` wrote, by version id.
+pub(crate) const OUTPUTS_BY_FILE: Table<TaskId, OutputsByFile> =
+    Table::versioned::<1>(tables::DATASET_STATE).under(b"f");
 /// The tasks of this origin whose outputs become datasets.
 pub(crate) const WRITERS: Table<TaskId, Writer> = Table::versioned::<1>(tables::DATASET_STATE).under(b"o");
 /// The copies in other regions that this home pays for, by version id and region.
@@ -374,5 +378,6 @@ pub(crate) struct Written {
 }
 
 node_storage::stored_tables!(
-    json: VERSIONS, COPIES, ORDERS, DROPS, WRITERS, PURCHASES, SALES, SETTINGS, REMOVALS; binary: NUMBERS, PURGES
+    json: VERSIONS, COPIES, ORDERS, DROPS, WRITERS, PURCHASES, SALES, SETTINGS, REMOVALS, OUTPUTS_BY_FILE;
+    binary: NUMBERS, PURGES
 );

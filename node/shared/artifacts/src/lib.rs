@@ -64,6 +64,7 @@ mod service;
 mod sharing;
 pub mod store;
 mod store_files;
+pub mod trees;
 mod twins;
 mod upkeep;
 pub mod usage;

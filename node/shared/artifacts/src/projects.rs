@@ -67,6 +67,7 @@ impl ProjectArtifacts {
         self.sessions.drop_idle();
         crate::downloads::prune(&self.records, &self.store)?;
         self.prune_archive_names()?;
+        self.prune_archive_indexes()?;
         for key in UPLOADS.rows(&self.records).keys() {
             let key = key?;
             if self.store.size(&key.0).is_none() {

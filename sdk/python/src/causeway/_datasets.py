@@ -50,6 +50,7 @@ class DatasetCalls:
         """Uploads a folder or a file as the next version. If nothing has changed, returns the latest version.
 
         With `task:TASK/OUTPUT` as the source, nothing is transferred. That task must have succeeded, unless `partial`.
+        With `NAME/PATH` as the name, the source is added there or replaces that, and the other files stay.
 
         `copies` is the number of regions that store it,
         by default two. Another region may charge for its copy: see `quote_dataset`, and pass that quote as `up_to`.
@@ -61,6 +62,13 @@ class DatasetCalls:
             new["up_to"] = up_to.raw["costs"]
         if partial:
             new["partial"] = True
+
+        name, _, path = name.partition("/")
+        if path:
+            is_file = Path(source).expanduser().is_file()
+            new["path"] = path + Path(source).name if is_file and path.endswith("/") else path.rstrip("/")
+            new["as_file"] = is_file
+
         if isinstance(source, str) and source.startswith("task:") and not Path(source).exists():
             return Dataset.parse(self._connection.call("PUT", _path(name), json=new | {"from": source}))
 
@@ -123,6 +131,12 @@ class DatasetCalls:
         found = Dataset.parse(self._connection.call("POST", _path(dataset) + "/fetch"))
         if found.raw["copying"]:
             self._await_copy(found, found.raw["copying"][0]["region"])
+
+        archives = None
+        if only != ".":
+            listed = self._connection.call("POST", _path(found) + "/fetch", params={"path": only})
+            archives = listed["archives_of_path"]
+
         root, written = Path(folder), []
         try:
             root.mkdir(parents=True, exist_ok=True)
@@ -131,9 +145,10 @@ class DatasetCalls:
             # Under a list name, the node need not hash a part before it sends it.
             parts = self._parts(found, found.raw["digest"])
             sources = self._parts(found, found.raw["listed_digest"]) if "listed_digest" in found.raw else parts
-            for part, source in zip(parts, sources, strict=True):
-                # Small files are in archives, which have no index.
-                if only == "." or part.unpack_into is not None or PurePosixPath(part.path).is_relative_to(only):
+            first_archive = sum(part.unpack_into is None for part in parts)
+            for position, (part, source) in enumerate(zip(parts, sources, strict=True), -first_archive):
+                is_own_file = position < 0 and PurePosixPath(part.path).is_relative_to(only)
+                if archives is None or position in archives or is_own_file:
                     written += save(part, self._connection.download(source.digest), root, names, only=only)
             names.report()
             if only == ".":

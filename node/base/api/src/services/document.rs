@@ -80,6 +80,7 @@ fn unsuitable(task: &ParsedTask, spec: &ServiceSpec) -> Option<(&'static str, &'
         ),
         (task.deadline.is_some(), "deadline", BATCH),
         (job.array.is_some(), "array", BATCH),
+        (job.each.is_some(), "each", BATCH),
         (!job.after.is_empty(), "after", BATCH),
         (!job.after_any.is_empty(), "after_any", BATCH),
         (job.start.is_some(), "start", BATCH),

@@ -8,13 +8,13 @@ mod restrictions;
 use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, Output, bytes, column, wide};
-use crate::task::files::{Checkout, download_folder, prepare_folder, progress, repairing};
+use crate::task::files::{Checkout, FolderPart, download_folder, prepare_folder, progress, repairing};
 use crate::{Context, ListArgs, Reply, spending};
 use clap::{Args, Subcommand};
-use cpi::task::job::DatasetRef;
+use cpi::task::job::{DatasetPath, DatasetRef};
 use node_api::datasets::{DatasetView, NewDataset};
 use reqwest::Method;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -62,14 +62,14 @@ pub enum DataCommand {
     /// Uploads a folder or a file as the next version of a dataset. Only what the node lacks is sent.
     ///
     /// Another region gets a second copy, whose price is shown first.
-    #[command(after_help = "Examples:\n  causeway data put corpus ./corpus\n  \
+    #[command(after_help = "Examples:\n  causeway data put corpus ./corpus\n  causeway data put raw/feb ./feb\n  \
         causeway data put records ./export --residency CN-LN --classification internal")]
     Put(PutArgs),
     /// Downloads a version of a dataset, and removes what an earlier download left of another.
     #[command(after_help = "Example:\n  causeway data get corpus@3 ./corpus")]
     Get {
-        /// NAME or NAME@VERSION.
-        dataset: DatasetRef,
+        /// NAME or NAME@VERSION. With /PATH, only that file or folder, which keeps its path below the folder.
+        dataset: DatasetPath,
         /// The folder to write to. Files of the same names are replaced. Default: a new folder with the dataset's name.
         folder: Option<PathBuf>,
         /// Also remove all other files in the folder that the version does not have.
@@ -155,11 +155,44 @@ impl Restrictions {
     }
 }
 
+/// Where `data put` puts its source.
+#[derive(Debug, Clone)]
+struct Destination {
+    place: DatasetPath,
+    /// It was written with a slash at its end, so a file goes into it.
+    is_folder: bool,
+}
+
+impl std::str::FromStr for Destination {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Ok(Self { place: text.parse()?, is_folder: text.ends_with('/') })
+    }
+}
+
+impl Destination {
+    /// Says in `new` where `source` goes, and returns the dataset.
+    fn apply(self, source: &Path, new: &mut NewDataset) -> DatasetRef {
+        let DatasetPath { dataset, mut path } = self.place;
+        if path.is_empty() {
+            return dataset;
+        }
+
+        new.as_file = source.is_file();
+        if new.as_file && self.is_folder {
+            path = format!("{path}/{}", source.file_name().unwrap_or_default().to_string_lossy());
+        }
+        new.path = Some(path);
+        dataset
+    }
+}
+
 /// Arguments of `data put`.
 #[derive(Debug, Args)]
 pub struct PutArgs {
-    /// The dataset's name.
-    name: DatasetRef,
+    /// The dataset's name. With NAME/PATH, the source is added there or replaces that, and the other files stay.
+    name: Destination,
     /// The folder or file. With `task:TASK/OUTPUT`, an output of a task that succeeded, which is not transferred.
     source: PathBuf,
     /// Also accept a task that failed or was cancelled, whose outputs may be incomplete.
@@ -223,6 +256,7 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
     match command {
         DataCommand::Put(PutArgs { name, source, partial, copies, restrictions, follow_links, dry_run }) => {
             let mut new = restrictions.request();
+            let name = name.apply(&source, &mut new);
             new.copies = copies;
             new.partial = partial;
             new.from = source.to_str().filter(|text| text.starts_with("task:") && !source.exists()).map(str::to_owned);
@@ -250,7 +284,7 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
         }
         DataCommand::Restrictions(args) => args.show(context).await?,
         DataCommand::Declassify(args) => args.run(context).await?,
-        DataCommand::Get { dataset, dry_run: true, .. } => {
+        DataCommand::Get { dataset: DatasetPath { dataset, .. }, dry_run: true, .. } => {
             spending::show_all(output, &spending::fetch_for(&client, &path(&dataset), Vec::new()).await?);
         }
         DataCommand::Get { dataset, folder, delete, .. } => get(&client, context, &dataset, folder, delete).await?,
@@ -324,15 +358,23 @@ async fn add(client: &Client, output: &Output, name: &DatasetRef, new: &NewDatas
 async fn get(
     client: &Client,
     context: &Context,
-    dataset: &DatasetRef,
+    source: &DatasetPath,
     folder: Option<PathBuf>,
     deletes_all: bool,
 ) -> Result<(), CliError> {
+    let dataset = &source.dataset;
+    let is_part = !source.path.is_empty();
+    if is_part && deletes_all {
+        return Err(CliError::usage("--delete is for a whole version, and not for a path in it"));
+    }
+
     let (output, default) = (&context.output, PathBuf::from(&dataset.name));
-    if folder.is_none() && default.exists() {
+    let target = if is_part { default.join(&source.path) } else { default.clone() };
+    if folder.is_none() && target.exists() {
         client.get(&path(dataset), Vec::new()).await?;
-        let hint = Some(format!("name a folder; to write into this one: causeway data get {dataset} {}", dataset.name));
-        return Err(CliError::Usage { message: format!("the folder {} exists already", default.display()), hint });
+        let hint = Some(format!("name a folder; to write into this one: causeway data get {source} {}", dataset.name));
+        let kind = if target.is_dir() { "folder" } else { "file" };
+        return Err(CliError::Usage { message: format!("the {kind} {} exists already", target.display()), hint });
     }
 
     spending::announce_for(client, output, &path(dataset), Vec::new()).await;
@@ -342,13 +384,26 @@ async fn get(
     let digest = digest.ok_or_else(|| anyhow::anyhow!("the node returned no valid digest"))?;
     let listed = view.listed_digest.as_deref().and_then(|digest| digest.parse().ok());
 
+    let mut part = None;
+    if is_part {
+        let query = Extra { query: vec![("path", Some(source.path.clone()))], ..Extra::default() };
+        let route = format!("{}/fetch", path(&view.reference));
+        let archives = client.call_as::<DatasetView>(Method::POST, &route, query).await?.archives_of_path.clone();
+
+        let archives =
+            archives.ok_or_else(|| anyhow::anyhow!("the node cannot list the files of {}", view.reference))?;
+        part = Some(FolderPart { path: source.path.clone(), archives });
+    }
+
     let download = || async {
         let checkout = Checkout::begin(&folder, &format!("{}/{}", view.project, view.name), deletes_all)
             .map_err(|error| CliError::usage(format!("{}: {error}", folder.display())))?;
-        download_folder(client, output, (digest, view.size_bytes.unwrap_or(0)), listed, checkout).await
+        download_folder(client, output, (digest, view.size_bytes.unwrap_or(0)), listed, part.as_ref(), checkout).await
     };
     repairing(output, || async { bring_home(client, context, &fetch).await.map(drop) }, download).await?;
-    output.say(format!("saved {} in {}", view.reference, folder.display()));
+
+    let what = if is_part { format!("{} of {}", source.path, view.reference) } else { view.reference.clone() };
+    output.say(format!("saved {what} in {}", folder.display()));
     Ok(())
 }
 

@@ -1,10 +1,10 @@
-//! Addresses, which name files or the task that made them: `task:NAME/PATH`, `data:NAME@VERSION` and `service:NAME`.
+//! Addresses, which name files or the task that made them: `task:NAME/PATH`, `data:NAME@VERSION/PATH` and `service:NAME`.
 
 use super::arrays::id_of;
 use crate::Context;
 use crate::client::encode;
 use crate::exit::CliError;
-use cpi::task::job::{DATASET_SCHEME, DatasetRef};
+use cpi::task::job::{DATASET_SCHEME, DatasetPath};
 use node_api::services::ServiceView;
 use std::str::FromStr;
 
@@ -16,7 +16,7 @@ pub(super) enum Address {
         name: String,
         path: Option<String>,
     },
-    Dataset(DatasetRef),
+    Dataset(DatasetPath),
     Service(String),
 }
 
@@ -46,7 +46,7 @@ impl Address {
     pub async fn task_id(&self, context: &Context) -> Result<String, CliError> {
         match self {
             Self::Task { name, .. } => id_of(name, context).await,
-            Self::Dataset(dataset) => id_of(&format!("{DATASET_SCHEME}{dataset}"), context).await,
+            Self::Dataset(DatasetPath { dataset, .. }) => id_of(&format!("{DATASET_SCHEME}{dataset}"), context).await,
             Self::Service(name) => {
                 let path = format!("/v1/services/{}", encode(name));
                 let service = context.client()?.get_as::<ServiceView>(&path, Vec::new()).await?;

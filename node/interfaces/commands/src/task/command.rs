@@ -1,19 +1,20 @@
-//! `causeway run`: runs a command as a task, without a document.
+//! `causeway run`: runs a command or a task document, and follows it.
 
 use super::address::Address;
-use super::document::check_task;
+use super::document::{check_task, parse};
 use super::files::SavedState;
 use super::inherit::{Inherited, Overrides, Reuse};
 use super::recipe::unavailable_inputs;
 use super::spread::Spread;
 use super::submit::{SubmitOptions, submit};
-use super::work::{WorkArgs, parse_fields, remove_empty_fields};
+use super::work::{WorkArgs, canonical_fields, parse_fields, remove_empty_fields};
 use crate::Context;
 use crate::exit::{CliError, Exit};
 use crate::output::print;
 use adapter_contract::dictionary;
-use clap::{ArgGroup, Args};
-use cpi::task::{ChipRequest, RANKS_MAX, TaskDocument};
+use clap::Args;
+use cpi::task::job::{DATASET_SCHEME, DatasetRef, Sweep};
+use cpi::task::{ChipRequest, ParsedTask, RANKS_MAX, TaskDocument};
 use node_api::prices::PricedPool;
 use node_api::tasks::table::NAME_SEPARATOR;
 use serde_json::{Value, json};
@@ -30,9 +31,9 @@ const NAME_PART_CHARS_MAX: usize = 29;
     Examples:\n  causeway run --gpus A100:1 --memory 32G -- python train.py\n  \
     causeway run --gpus H800:64 --time 14d --checkpoint ckpt -- torchrun train.py\n  \
     causeway run --env SEED=7 --fetch results/ -- ./simulate --out results\n  \
-    causeway run --sweep lr=0.1,0.01 --sweep seed=1..5 --fetch metrics.json -- python train.py --lr {lr} --seed {seed}")]
-#[command(group(ArgGroup::new("has_outputs").args(["fetch", "resume", "from"]).multiple(true)))]
-#[command(group(ArgGroup::new("has_elements").args(["array", "sweep", "resume", "from"]).multiple(true)))]
+    causeway run --sweep lr=0.1,0.01 --sweep seed=1..5 --fetch metrics.json -- python train.py --lr {lr} --seed {seed}\n  \
+    causeway run --each 'data:raw/*/*.jsonl' --save out/=tokens --reuse -- python tok.py {file}\n  \
+    causeway run --name trial train.yaml")]
 pub struct CommandArgs {
     /// The task's name. Default: the script's or the program's with a random end, as in train.py~k3f9.
     #[arg(long)]
@@ -54,8 +55,11 @@ pub struct CommandArgs {
     /// Bring back this file, folder or pattern of the run's directory.
     #[arg(long, value_name = "PATH")]
     fetch: Vec<String>,
+    /// Make this file or folder the next version of the dataset NAME. The outputs of an array merge into one version.
+    #[arg(long, value_name = "PATH=NAME", value_parser = parse_saved)]
+    save: Vec<SavedOutput>,
     /// Download into this folder; with --detach, `causeway attach` will. Default: the current one.
-    #[arg(long, value_name = "DIR", requires = "has_outputs")]
+    #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
     /// Save this folder periodically, and restore it if the task runs again. Repeatable; `.` is everything but the inputs.
     #[arg(long, value_name = "DIR")]
@@ -84,6 +88,12 @@ pub struct CommandArgs {
     /// Run once for each value, as in lr=0.1,0.01 or seed=1..5, which replaces {lr} in the command. Repeat it for all combinations.
     #[arg(long, value_name = "NAME=VALUES")]
     sweep: Vec<String>,
+    /// Run once for each file of a dataset that matches, as in 'data:raw/*/*.jsonl'. Its path replaces {file} in the command.
+    #[arg(long, value_name = "PATTERN", conflicts_with_all = ["array", "sweep"])]
+    each: Option<String>,
+    /// With --each and --save, skip the files whose results the dataset's latest version has from the same recipe.
+    #[arg(long)]
+    reuse: bool,
     /// Start after this task has succeeded.
     #[arg(long, value_name = "TASK")]
     after: Vec<String>,
@@ -91,7 +101,7 @@ pub struct CommandArgs {
     #[arg(long, value_name = "TASK")]
     after_any: Vec<String>,
     /// Start no more elements once this many have failed.
-    #[arg(long, value_name = "N", requires = "has_elements")]
+    #[arg(long, value_name = "N")]
     max_failures: Option<u32>,
     /// Send a message to this mail address, or to the webhook in this secret, when the task ends or is interrupted.
     #[arg(long, value_name = "TO", value_delimiter = ',')]
@@ -114,9 +124,23 @@ pub struct CommandArgs {
     /// Print the equivalent task document; nothing is submitted.
     #[arg(long, conflicts_with = "dry_run")]
     print: bool,
-    /// The program and its arguments. No shell reads them, unless they are quoted as one word.
+    /// The program and its arguments. No shell reads them, unless they are quoted as one word. Or a task document, whose
+    /// name ends with .yaml, .yml or .json, and whose fields the options override.
     #[arg(trailing_var_arg = true, required_unless_present_any = ["image", "resume", "from"], value_name = "COMMAND")]
     command: Vec<String>,
+}
+
+/// An output that goes to a dataset.
+#[derive(Debug, Clone)]
+struct SavedOutput {
+    path: String,
+    dataset: DatasetRef,
+}
+
+fn parse_saved(text: &str) -> Result<SavedOutput, String> {
+    let parts = text.rsplit_once('=').filter(|(path, _)| !path.is_empty());
+    let (path, name) = parts.ok_or("write the output and the dataset's name, as in out/=tokens")?;
+    Ok(SavedOutput { path: path.to_owned(), dataset: name.parse()? })
 }
 
 /// Runs the command.
@@ -126,26 +150,34 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
 }
 
 async fn submit_command(mut arguments: CommandArgs, context: &Context) -> Result<Exit, CliError> {
-    if let Some(file) = arguments.command.first().filter(|_| arguments.script().is_none())
-        && [".yaml", ".yml", ".json"].iter().any(|suffix| file.ends_with(suffix))
-    {
-        let hint = Some(format!("causeway task run {file} --wait --logs"));
-        return Err(CliError::Usage { message: format!("{file} looks like a task document, not a program"), hint });
-    }
-
+    let file = arguments.document_file()?;
     let mut document = arguments.document()?;
     arguments.spread_chips(&mut document, context).await?;
 
     let earlier = arguments.earlier_task(context).await?;
     if let Some((id, reuse)) = &earlier {
+        if file.is_some() {
+            return Err(CliError::Usage {
+                message: "--from and --resume take their settings from a task, and not from a document".to_owned(),
+                hint: Some("to resume with a document: causeway task run FILE --resume TASK".to_owned()),
+            });
+        }
         document = arguments.inherit(id, *reuse, document, context).await?;
     }
 
-    let mut parsed = parse_fields(&document)?;
+    let has_own_settings = earlier.is_some() || file.is_some();
+    if arguments.output.is_some() && arguments.fetch.is_empty() && !has_own_settings {
+        return Err(CliError::usage("--output needs something to download: name it with --fetch"));
+    }
+
+    let mut parsed = match &file {
+        Some(file) => arguments.amend(file, &mut document)?,
+        None => parse_fields(&document)?,
+    };
     if let Some(number) = arguments.work.max_runtime.as_ref().filter(|time| time.bytes().all(|b| b.is_ascii_digit())) {
         parsed.warnings.push(format!("the time limit is {number} seconds; for minutes, as in Slurm, write {number}m"));
     }
-    let task = check_task("causeway run", parsed, context).await?;
+    let task = check_task(file.as_deref().unwrap_or("causeway run"), parsed, context).await?;
     if arguments.print {
         print(&context.output.document(&document)?)?;
         return Ok(Exit::Ok);
@@ -156,7 +188,7 @@ async fn submit_command(mut arguments: CommandArgs, context: &Context) -> Result
 
     super::environment::suggest(&task, &context.output);
     let wait = !arguments.detach;
-    let inherits_outputs = earlier.is_some() && task.outputs.len() > task.job.dataset_outputs.len();
+    let inherits_outputs = has_own_settings && task.outputs.len() > task.job.dataset_outputs.len();
     let output =
         (!arguments.fetch.is_empty() || inherits_outputs).then(|| arguments.output.unwrap_or_else(|| ".".into()));
     let dry_run = arguments.dry_run;
@@ -166,16 +198,16 @@ async fn submit_command(mut arguments: CommandArgs, context: &Context) -> Result
         output,
         dry_run,
         links: arguments.work.links,
-        saved: SavedState::LeaveOut,
+        saved: if file.is_some() { SavedState::default() } else { SavedState::LeaveOut },
         no_summary: true,
-        has_default_time_limit: arguments.work.max_runtime.is_none() && earlier.is_none(),
-        has_default_name: arguments.name.is_none(),
+        has_default_time_limit: arguments.work.max_runtime.is_none() && !has_own_settings,
+        has_default_name: arguments.name.is_none() && file.is_none(),
         repeats: earlier.filter(|(_, reuse)| *reuse != Reuse::Resume).map(|(id, _)| id),
         idempotency_key: arguments.idempotency_key,
         resume: arguments.resume,
         ..SubmitOptions::default()
     };
-    submit(context, task, "", options).await
+    submit(context, task, file.as_deref().unwrap_or_default(), options).await
 }
 
 /// Names all inputs of a repeated task that are gone.
@@ -207,8 +239,61 @@ impl CommandArgs {
         Ok(Some((address.task_id(context).await?, reuse)))
     }
 
+    fn names_document(&self) -> bool {
+        let is_document = |word: &String| [".yaml", ".yml", ".json"].iter().any(|suffix| word.ends_with(suffix));
+        self.script().is_none() && self.command.first().is_some_and(is_document)
+    }
+
+    /// The task document that takes the command's place, if there is one.
+    fn document_file(&self) -> Result<Option<String>, CliError> {
+        match &self.command[..] {
+            _ if !self.names_document() => Ok(None),
+            [file] => Ok(Some(file.clone())),
+            words => Err(CliError::Usage {
+                message: format!("{} is a task document, so nothing can follow it", words[0]),
+                hint: Some(format!("put the options first: causeway run {} {}", words[1..].join(" "), words[0])),
+            }),
+        }
+    }
+
+    /// Reads the document `file`, and applies `fields`, the document of the flags. These become the fields of the result.
+    fn amend(&self, file: &str, fields: &mut Value) -> Result<ParsedTask, CliError> {
+        let mut parsed = parse(file)?;
+        let mut document = canonical_fields(&parsed);
+
+        if let Value::Object(own) = fields {
+            own.retain(|field, _| field != "command" && (field != "name" || self.name.is_some()));
+        }
+
+        // The flags' outputs add to the document's, and replace those of the same path.
+        if let Some(Value::Array(added)) = fields.get_mut("outputs") {
+            let path_of = |output: &Value| {
+                output.as_str().or(output["path"].as_str()).map(|path| path.trim_end_matches('/').to_owned())
+            };
+            let mut kept = document["outputs"].as_array().cloned().unwrap_or_default();
+            kept.retain(|output| added.iter().all(|other| path_of(other) != path_of(output)));
+            added.splice(..0, kept);
+        }
+
+        // An array that only stands for the document's sweep would select among the new combinations.
+        let swept = Sweep::of(&parsed.document.job.sweep).map(|sweep| sweep.array());
+        if let Some(fields) = document.as_object_mut().filter(|_| swept.is_some() && swept == parsed.document.job.array)
+        {
+            fields.remove("array");
+        }
+
+        self.work.apply_fields(&mut document, fields.take(), file)?;
+        parsed.document = parse_fields(&document)?.document;
+        *fields = document;
+        Ok(parsed)
+    }
+
     /// The task document that the arguments stand for.
     fn document(&self) -> Result<Value, CliError> {
+        let saved = |it: &SavedOutput| json!({ "path": it.path, "to": format!("{DATASET_SCHEME}{}", it.dataset) });
+        let outputs: Vec<Value> =
+            self.fetch.iter().map(|path| json!(path)).chain(self.save.iter().map(saved)).collect();
+
         let mut document = json!({
             "name": self.name.clone().unwrap_or_else(|| self.default_name()),
             "command": self.script().is_none().then_some(&self.command),
@@ -218,7 +303,7 @@ impl CommandArgs {
             "retry": self.retry.map(retry_policy),
             "stall_timeout": self.stall_timeout,
             "copies": self.copies,
-            "outputs": self.fetch,
+            "outputs": outputs,
             "checkpoint": match (self.checkpoint.as_slice(), self.own_shards) {
                 ([], _) => json!(null),
                 ([path], false) => json!(path),
@@ -230,6 +315,8 @@ impl CommandArgs {
             "start": self.start,
             "array": self.array,
             "sweep": self.sweep,
+            "each": self.each,
+            "reuse": self.reuse.then_some(true),
             "after": self.after,
             "after_any": self.after_any,
             "max_failures": self.max_failures,
@@ -324,7 +411,7 @@ impl CommandArgs {
 
     /// The folder to send. A home folder holds keys, so it is sent only if it is named.
     fn workdir(&self) -> Result<Option<&str>, CliError> {
-        if self.work.no_workdir || self.work.workdir.is_some() || self.from.is_some() {
+        if self.work.no_workdir || self.work.workdir.is_some() || self.from.is_some() || self.names_document() {
             return Ok(self.work.workdir.as_deref());
         }
         let current = std::env::current_dir()?;
@@ -379,6 +466,17 @@ mod tests {
 
         assert_eq!(document("--retry 0").unwrap()["retry"], json!({ "max_attempts": 1 }));
         assert_eq!(document("--budget EUR2").unwrap().get("retry"), None);
+    }
+
+    #[test]
+    fn a_saved_output_goes_to_its_dataset() {
+        let fields = document("--fetch log --save out/a=b/=tokens --each data:raw/* --reuse").unwrap();
+        assert_eq!(fields["outputs"], json!(["log", { "path": "out/a=b/", "to": "data:tokens" }]));
+        assert_eq!((&fields["each"], &fields["reuse"]), (&json!("data:raw/*"), &json!(true)));
+
+        for flags in ["--save out/", "--save =tokens", "--save out/=Tokens", "--each data:raw/* --array 0-1"] {
+            assert_eq!(document(flags), None, "{flags}");
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ mod upload;
 mod verifier;
 
 pub(crate) use checkout::Checkout;
-pub(crate) use dataset::{download_folder, prepare_folder};
+pub(crate) use dataset::{FolderPart, download_folder, prepare_folder};
 pub(crate) use download::{check_target, fetch_archive, fetch_outputs, fetch_outputs_since, fetch_results, is_stdout};
 pub(crate) use download::{lost_copy, names_for, repairing};
 pub(crate) use environment::{export_advice, usual_file};

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 /// Arguments of `causeway get`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  causeway get train results\n  causeway get task:train/out/metrics.json -\n  \
-    causeway get data:model@2 ./then --code")]
+    causeway get data:raw/feb\n  causeway get data:model@2 ./then --code")]
 pub struct GetArgs {
-    /// A task's id or name, task:NAME/PATH or data:NAME@VERSION.
+    /// A task's id or name, task:NAME/PATH, data:NAME@VERSION or data:NAME@VERSION/PATH.
     address: Address,
     /// Where to save it. Default: the current folder, or for a dataset a new folder with its name.
     #[arg(value_name = "DIR")]

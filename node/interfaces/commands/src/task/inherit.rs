@@ -3,7 +3,7 @@
 use super::recipe::load_document;
 use crate::Context;
 use crate::exit::CliError;
-use cpi::task::job::{ARRAY_INDEX_VARIABLE, Environment, TaskArray};
+use cpi::task::job::{ARRAY_INDEX_VARIABLE, DatasetPath, Environment, TaskArray};
 use cpi::task::{InputFile, OutputFile, TaskDocument};
 use cpi::units::DurationText;
 use node_api::tasks::table::NAME_SEPARATOR;
@@ -64,7 +64,7 @@ impl Inherited {
         }
 
         let uses_index = task.command.iter().any(|word| word.contains("CAUSEWAY_ARRAY_"));
-        if uses_index && task.job.array.is_none() && !overrides.command {
+        if uses_index && task.job.array.is_none() && task.job.each.is_none() && !overrides.command {
             return Err(CliError::usage("this element's command reads its array's variables: give a command after --"));
         }
 
@@ -120,11 +120,16 @@ fn prepare_repeat(task: &mut TaskDocument, reads_latest: bool, publishes: bool) 
         task.job.array = Some(TaskArray { indices: index.clone(), concurrency: None });
     }
 
-    for input in task.job.datasets.iter_mut().filter(|_| reads_latest) {
-        input.from.truncate(input.from.find('@').unwrap_or(input.from.len()));
+    let inputs = task.job.datasets.iter_mut().chain(&mut task.job.dataset_parts).map(|input| &mut input.from);
+    for address in inputs.chain(&mut task.job.each).filter(|_| reads_latest) {
+        if let Ok(mut source) = address.parse::<DatasetPath>() {
+            source.dataset.version = None;
+            *address = source.address();
+        }
     }
 
     if !publishes {
+        task.job.reuse = false;
         task.job.dataset_outputs.clear();
         let uploads = std::mem::take(&mut task.job.uploads);
         task.outputs.extend(uploads.into_iter().map(|it| OutputFile { path: it.path, optional: it.optional }));

@@ -9,7 +9,7 @@ use crate::output::{Column, Format, Kind, column, print};
 use crate::{Context, Reply};
 use clap::Args;
 use cpi::task::TaskDocument;
-use cpi::task::job::{DatasetRef, Environment};
+use cpi::task::job::{DatasetPath, Environment};
 use node_api::tasks::DocumentView;
 use node_api::tasks::table::TaskRow;
 use serde_json::{Value, json};
@@ -148,7 +148,8 @@ impl Recipe {
 
         let document = json!(self.view.document);
         let inputs = document["inputs"].as_array().into_iter().flatten();
-        Vec::from_iter(inputs.filter_map(source_of).collect::<BTreeSet<_>>())
+        let each = self.view.document.job.each.iter().map(|pattern| format!("each of {pattern}"));
+        Vec::from_iter(inputs.filter_map(source_of).chain(each).collect::<BTreeSet<_>>())
     }
 
     fn outputs(&self) -> Vec<String> {
@@ -183,11 +184,14 @@ pub(super) async fn unavailable_inputs(client: &Client, task: &TaskDocument) -> 
         }
     }
 
-    for input in &task.job.datasets {
-        let Ok(dataset @ DatasetRef { version: Some(_), .. }) = input.from.parse() else { continue };
+    let inputs = task.job.datasets.iter().chain(&task.job.dataset_parts).map(|input| &input.from);
+    for address in inputs.chain(&task.job.each) {
+        let source = address.parse::<DatasetPath>().ok().filter(|source| source.dataset.version.is_some());
+        let Some(DatasetPath { dataset, .. }) = source else { continue };
+
         match client.get(&format!("/v1/datasets/{}", encode(&dataset.to_string())), Vec::new()).await {
             Ok(_) => {}
-            Err(error) if error.exit() == Exit::NotFound => drop(unavailable.insert(input.from.clone())),
+            Err(error) if error.exit() == Exit::NotFound => drop(unavailable.insert(address.clone())),
             Err(error) => return Err(error),
         }
     }

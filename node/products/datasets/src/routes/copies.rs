@@ -33,6 +33,12 @@ pub(super) async fn quote_upload(
         // A price depends only on the size.
         version.content = Some(Content { digest: ContentDigest::of(&[]), size_bytes });
     }
+
+    // The new version also has the files of the latest.
+    if let Some(content) = version.content.as_mut().filter(|_| new.path.is_some()) {
+        let latest = datasets.find(owner.project, &dataset).await?.and_then(|(_, latest)| latest.content);
+        content.size_bytes = super::appending::size_after(latest, *content);
+    }
     Ok(Json(datasets.quote_next(&owner, &dataset, version).await))
 }
 

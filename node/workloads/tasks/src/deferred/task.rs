@@ -11,7 +11,7 @@ use consensus_core::negotiation::{Actor, EventKind, TaskEvent, TaskState, read_d
 use consensus_core::schedule::{Element, Schedule, Snapshot};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::{JobOptions, PathVariables, Sweep, TaskArray, TaskInput};
+use cpi::task::job::{EachPlan, JobOptions, PathVariables, Sweep, TaskArray, TaskInput};
 use serde::{Deserialize, Serialize};
 
 /// The concurrency limit of an array that states none.
@@ -69,6 +69,8 @@ pub(crate) struct DeferredTask {
     pub sweep: Option<Sweep>,
     /// The index of each element, ascending. Empty for a single task.
     pub indices: Indices,
+    /// What was decided about its `each`.
+    each_plan: Option<Box<EachPlan>>,
     /// The dependencies that need not succeed.
     pub after_any: Vec<TaskId>,
     /// The build of its environment, if that is among its dependencies.
@@ -92,7 +94,11 @@ impl DeferredTask {
     pub fn new(row: Row, job: JobOptions) -> Self {
         let indices = Indices::of(job.array.as_ref());
         let concurrency = job.array.as_ref().and_then(|array| array.concurrency).unwrap_or(CONCURRENCY_DEFAULT);
-        let schedule = Schedule::new(indices.len().max(1), concurrency, row.after.iter().copied().collect());
+        let mut schedule = Schedule::new(indices.len().max(1), concurrency, row.after.iter().copied().collect());
+        if !job.dataset_parts.is_empty() {
+            schedule.require_preparation();
+        }
+
         let mut task = Self::assemble(row, schedule, indices, job);
         let actor = Actor::Principal(task.row.principal.clone());
         task.record(actor, EventKind::Submitted, task.reason(), String::new());
@@ -101,7 +107,12 @@ impl DeferredTask {
 
     fn assemble(row: Row, mut schedule: Schedule, indices: Indices, job: JobOptions) -> Self {
         schedule.limit_failures(job.max_failures.unwrap_or(u32::MAX));
+        let has_succeeded = row.ended.is_some() && row.failure.is_none();
+        if job.array.is_some() && !job.dataset_outputs.is_empty() && !has_succeeded {
+            schedule.require_merge();
+        }
         schedule.compact();
+
         let any_end = job.after_any.iter().filter(|id| !job.after.contains(id));
         let has_index =
             |input: &TaskInput| PathVariables::has_index(&input.task) || PathVariables::has_index(&input.output);
@@ -113,6 +124,7 @@ impl DeferredTask {
             build: crate::service::environments::awaited_build(&job),
             sweep: Sweep::of(&job.sweep),
             array: job.array,
+            each_plan: job.each_plan,
             space_wait: None,
             row,
             schedule,
@@ -132,6 +144,11 @@ impl DeferredTask {
         let find = |position, round| state_of(element_id(row.id, indices.len(), position, round));
         let schedule = Schedule::restore(snapshot, find);
         Self::assemble(row, schedule, indices, job)
+    }
+
+    /// Whether it is an array whose files are all reused. Its one element then has no task.
+    pub fn is_idle(&self) -> bool {
+        self.each_plan.as_ref().is_some_and(|plan| plan.run == 0)
     }
 
     /// The tasks whose outputs it has yet to take.
@@ -183,7 +200,7 @@ impl DeferredTask {
     /// The index and current task of each element that has one.
     pub fn created(&self) -> Vec<(u32, TaskId)> {
         let elements = (0..).zip(self.schedule.elements()).zip(self.indices.iter());
-        let created = elements.filter(|((_, element), _)| element.is_created);
+        let created = elements.filter(|((_, element), _)| element.is_created && !self.is_idle());
         created.map(|((position, _), index)| (index, self.element_id(position))).collect()
     }
 
@@ -208,6 +225,9 @@ impl DeferredTask {
     /// The number of elements in each state, in words.
     pub fn summary(&self) -> String {
         let counts = STATES.iter().map(|state| (self.schedule.count(*state), state.as_str()));
+        let reused = self.each_plan.as_ref().map(|plan| (plan.reused, "reused"));
+
+        let counts = counts.filter(|_| !self.is_idle()).chain(reused);
         let parts: Vec<_> =
             counts.filter(|(count, _)| *count > 0).map(|(count, state)| format!("{count} {state}")).collect();
         parts.join(", ")
@@ -243,7 +263,10 @@ impl DeferredTask {
             (event.kind, event.state) = (EventKind::AttemptEnded, TaskState::Pending);
         }
         self.tenths = self.schedule.ended() * 10 / self.indices.len() as u32;
-        let detail = format!("retrying {retried} of {} elements", self.indices.len());
+        let detail = match self.schedule.awaits_merge() {
+            true => "merging the outputs again".to_owned(),
+            false => format!("retrying {retried} of {} elements", self.indices.len()),
+        };
         self.record(Actor::Principal(principal.to_owned()), EventKind::Resumed, None, detail);
         retried
     }

@@ -208,6 +208,7 @@ pub async fn document(
     document.restore_task_variable(id, service.continued_job(id)?);
     crate::service::environments::attachment::detach(&mut document);
     document.job.datasets.iter_mut().for_each(|input| input.pinned = None);
+    document.restore_dataset_paths();
     document.job.notify = service.notification(id);
     document.job.lasting_volumes.iter_mut().for_each(|volume| volume.site = None);
     let document = crate::checkpoints::ResumeSource::removed_from(&document).into_owned();

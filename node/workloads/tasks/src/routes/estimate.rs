@@ -27,5 +27,6 @@ pub async fn task(
     let Service(service) = service?;
 
     let spec = service.with_known_tasks(owner, spec).await;
+    let spec = service.with_elements(owner.project, spec).await?;
     Ok(Json(service.estimate_submission(&owner, &spec).await?))
 }

@@ -84,6 +84,7 @@ pub async fn quote_task(
     resume(&service, &creator.caller, owner, earlier, checkpoint, &mut spec).await?;
     service.resolve_names(owner.project, &mut spec).await?;
     let spec = service.with_known_tasks(owner, spec).await;
+    let spec = service.with_elements(owner.project, spec).await?;
     let hidden = hidden_inputs(&state, &creator.caller, &spec).await?;
 
     // A plan's task begins a job of its own.

@@ -260,6 +260,7 @@ pub async fn plan(
     let Service(service) = service?;
     service.resolve_names(owner.project, &mut spec).await?;
     let spec = service.with_known_tasks(owner, spec).await;
+    let spec = service.with_elements(owner.project, spec).await?;
 
     let hidden = hidden_inputs(&state, &creator.caller, &spec).await?;
     Ok(Json(service.plan_in(owner, spec, &hidden).await?))

@@ -5,13 +5,14 @@ use super::classification::residency_of;
 use super::deferred::driver::stored_document;
 use super::lineage::{ChainVersion, references};
 use super::names::Scope;
+use super::pipelines::OutputsByFile;
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
 use async_trait::async_trait;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::residency::{admits, common_areas, narrowed};
-use cpi::task::job::{DATASET_SCHEME, DatasetRef, JobFeatures, PinnedDataset, TaskDocument};
+use cpi::task::job::{DatasetPath, DatasetRef, FolderInput, JobFeatures, PinnedDataset, TaskDocument};
 use cpi::task::{Durability, FieldError, Placement};
 use node_api::access::Owner;
 use node_api::places::Restrictions;
@@ -45,6 +46,27 @@ pub trait DatasetCatalogue: Send + Sync {
     /// Adds the results of a task as the next version of `dataset`.
     async fn add_result(&self, _project: &str, _dataset: &DatasetRef, _folder: ResultFolder) -> Result<(), Reason> {
         Err(Reason::new(cpi::reason::ReasonCode::BackendUnsupported, "this catalogue takes no results of tasks"))
+    }
+
+    /// Adds the merged outputs of an array as the next version of `dataset`. Durable on return.
+    async fn add_merged(&self, _project: &str, _dataset: &DatasetRef, _outputs: MergedOutputs) -> Result<(), Reason> {
+        Err(Reason::new(cpi::reason::ReasonCode::BackendUnsupported, "this catalogue takes no results of arrays"))
+    }
+
+    /// The folder of a version that this region stores. If only others do, it fails with `busy`, and orders a copy for
+    /// the user `buyer`.
+    async fn folder_at_home(
+        &self,
+        _project: &str,
+        _version: &DatasetRef,
+        _buyer: Option<&str>,
+    ) -> Result<FolderInput, Reason> {
+        Err(Reason::new(cpi::reason::ReasonCode::BackendUnsupported, "this catalogue stores no files"))
+    }
+
+    /// What the array that wrote a version has recorded for `reuse`.
+    fn outputs_by_file(&self, _project: &str, _version: &DatasetRef) -> Result<Option<OutputsByFile>, Reason> {
+        Ok(None)
     }
 
     /// The restrictions of each version of `project` that has one of `digests` as its manifest or as a part.
@@ -93,20 +115,29 @@ pub struct ResultFolder {
     pub copies: u8,
 }
 
+/// One output of all elements of an array.
+#[derive(Debug)]
+pub struct MergedOutputs {
+    pub folder: ResultFolder,
+    pub files: u64,
+    /// Set if a later array can reuse them.
+    pub by_file: Option<OutputsByFile>,
+}
+
 /// The number of regions that are to store the outputs of a task.
 pub fn copies_of(spec: &TaskDocument) -> u8 {
     spec.job.copies.unwrap_or(if spec.durability == Some(Durability::Local) { 1 } else { 2 })
 }
 
-fn invalid(path: &str, message: String) -> TaskError {
-    TaskError::Invalid(vec![FieldError { field: format!("inputs.{path}"), message, nearest: None }])
+fn invalid(field: &str, message: String) -> TaskError {
+    TaskError::Invalid(vec![FieldError { field: field.to_owned(), message, nearest: None }])
 }
 
 /// The areas and classifications that bind a task: its own, and those of its datasets. `None` if no area is left.
 pub fn restrictions_of(spec: &TaskDocument) -> Option<(Vec<String>, Vec<String>)> {
     let mut areas = spec.placement.residency.clone();
     let mut classifications = Vec::from_iter(spec.placement.classification.clone());
-    for dataset in spec.job.pinned_datasets() {
+    for dataset in spec.job.restricting_datasets() {
         areas = common_areas(&areas, &dataset.residency)?;
         classifications.extend(dataset.classifications.iter().cloned());
     }
@@ -130,41 +161,26 @@ impl TaskService {
     /// Gives each dataset of `spec` its version and facts. A name alone means the version that the task's own chain writes,
     /// or else the latest. One that the chain has not written is left for a second call, once the dependencies have ended.
     pub(crate) async fn pin_datasets(&self, project: &str, spec: &mut TaskDocument) -> Result<(), TaskError> {
-        if spec.job.datasets.is_empty() && spec.job.dataset_outputs.is_empty() {
+        if spec.job.datasets.is_empty() && spec.job.dataset_parts.is_empty() && spec.job.dataset_outputs.is_empty() {
             return Ok(());
         }
         let catalogue = self.catalogue()?;
         let dependencies = self.known_dependencies(project, spec).await;
 
-        for input in &mut spec.job.datasets {
-            let mut dataset: DatasetRef = input.from.parse().map_err(|why| invalid(&input.path, why))?;
-            input.pinned = None;
-            if dataset.version.is_none() {
-                match self.version_in_chain(project, &dataset, &dependencies).await? {
-                    ChainVersion::NoWriter => {}
-                    ChainVersion::Unwritten => continue,
-                    ChainVersion::Written(version) => dataset.version = Some(version),
-                    ChainVersion::Missing { writer } => {
-                        let why = format!(
-                            "the earlier task {writer} left no version of {dataset}, or that was deleted; to read another, \
-                             name it: `causeway data list {dataset}` shows the versions"
-                        );
-                        return Err(invalid(&input.path, why));
-                    }
-                }
-            }
+        let inputs: Vec<_> = spec.job.datasets.iter_mut().chain(&mut spec.job.dataset_parts).collect();
+        for input in inputs {
+            let field = format!("inputs.{}", input.path);
+            let mut source: DatasetPath = input.from.parse().map_err(|why| invalid(&field, why))?;
 
-            let Some((version, pinned)) = catalogue.resolve(project, &dataset).await.map_err(TaskError::Refused)?
-            else {
-                let hint = match dataset.version {
-                    Some(_) => format!("`causeway data list {}` shows its versions", dataset.name),
-                    None => "`causeway data list` shows its datasets".to_owned(),
-                };
-                let why = format!("project {project} has no dataset {dataset}; {hint}");
-                return Err(invalid(&input.path, why));
-            };
-            (input.from, input.pinned) = (format!("{DATASET_SCHEME}{}@{version}", dataset.name), Some(pinned));
+            input.pinned = self.pin_version(project, &field, &mut source.dataset, &dependencies).await?;
+            let Some(pinned) = &input.pinned else { continue };
+            if pinned.digest.is_none() && !source.path.is_empty() {
+                let why = format!("{} is a folder of the site, which can be used only as a whole", source.dataset);
+                return Err(invalid(&field, why));
+            }
+            input.from = source.address();
         }
+
         // The next version of a dataset keeps its restrictions, unless the task states others.
         let written: Vec<DatasetRef> = spec.job.dataset_outputs.iter().filter_map(|it| it.to.parse().ok()).collect();
         for dataset in written {
@@ -180,8 +196,45 @@ impl TaskService {
         Ok(())
     }
 
+    /// Gives `dataset` the version that a task with `dependencies` reads, and returns its facts. `None` if the chain has yet
+    /// to write it. `field` names it in errors.
+    pub(super) async fn pin_version(
+        &self,
+        project: &str,
+        field: &str,
+        dataset: &mut DatasetRef,
+        dependencies: &[TaskId],
+    ) -> Result<Option<PinnedDataset>, TaskError> {
+        if dataset.version.is_none() {
+            match self.version_in_chain(project, dataset, dependencies).await? {
+                ChainVersion::NoWriter => {}
+                ChainVersion::Unwritten => return Ok(None),
+                ChainVersion::Written(version) => dataset.version = Some(version),
+                ChainVersion::Missing { writer } => {
+                    let why = format!(
+                        "the earlier task {writer} left no version of {dataset}, or that was deleted; to read another, \
+                         name it: `causeway data list {dataset}` shows the versions"
+                    );
+                    return Err(invalid(field, why));
+                }
+            }
+        }
+
+        let found = self.catalogue()?.resolve(project, dataset).await.map_err(TaskError::Refused)?;
+        let Some((version, pinned)) = found else {
+            let hint = match dataset.version {
+                Some(_) => format!("`causeway data list {}` shows its versions", dataset.name),
+                None => "`causeway data list` shows its datasets".to_owned(),
+            };
+            return Err(invalid(field, format!("project {project} has no dataset {dataset}; {hint}")));
+        };
+
+        dataset.version = Some(version);
+        Ok(Some(pinned))
+    }
+
     /// The tasks of `project` that `spec` waits for. A name that cannot be resolved is reported elsewhere.
-    async fn known_dependencies(&self, project: &str, spec: &TaskDocument) -> Vec<TaskId> {
+    pub(super) async fn known_dependencies(&self, project: &str, spec: &TaskDocument) -> Vec<TaskId> {
         let names: BTreeSet<&str> = references(spec).collect();
 
         let mut known = Vec::new();
@@ -192,7 +245,8 @@ impl TaskService {
     }
 
     pub(super) async fn expect_dataset_outputs(&self, task: TaskId, spec: &TaskDocument) -> Result<(), TaskError> {
-        if spec.job.dataset_outputs.is_empty() {
+        // The outputs of an array are merged at its origin instead.
+        if spec.job.dataset_outputs.is_empty() || spec.job.array.is_some() {
             return Ok(());
         }
         self.catalogue()?.expect_outputs(task).await.map_err(TaskError::Refused)
@@ -219,7 +273,9 @@ impl TaskService {
     pub(super) fn task_residency(&self, spec: &TaskDocument) -> Result<Vec<String>, FieldError> {
         let wrong = |message| FieldError { field: "placement.residency".to_owned(), message, nearest: None };
         let Some((areas, classifications)) = restrictions_of(spec) else {
-            let pinned = spec.job.datasets.iter().filter_map(|input| Some((&input.from, input.pinned.as_ref()?)));
+            let inputs = spec.job.datasets.iter().chain(&spec.job.dataset_parts).chain(&spec.job.taken_parts);
+            let pinned = inputs.filter_map(|input| Some((&input.from, input.pinned.as_ref()?)));
+            let pinned = pinned.chain(spec.job.each.iter().zip(spec.job.each_plan.iter().map(|plan| &plan.dataset)));
             let bound = pinned.filter(|(_, dataset)| !dataset.residency.is_empty());
             let bound: Vec<_> =
                 bound.map(|(from, dataset)| format!("{from} must stay in {}", dataset.residency.join(", "))).collect();

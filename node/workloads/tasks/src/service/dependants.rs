@@ -46,6 +46,9 @@ pub fn declare_uses(object: &mut Object, here: &Id, project: &str, task: &TaskDo
     for input in &job.datasets {
         object.uses(dataset_of(project, &input.from), Effect::Ends);
     }
+    for dataset in job.awaited_datasets() {
+        object.uses(Kind::Dataset.in_project(project, &dataset), Effect::Ends);
+    }
     for volume in &job.lasting_volumes {
         declare_volume(object, Kind::Volume.in_project(project, &volume.name), on_move);
     }

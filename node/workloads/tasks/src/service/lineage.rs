@@ -10,7 +10,7 @@ use crate::records::lineage::Lineage;
 use crate::table::array_of;
 use consensus_core::negotiation::TaskState;
 use cpi::ids::TaskId;
-use cpi::task::job::{DatasetRef, TaskDocument, TaskInput};
+use cpi::task::job::{DatasetPath, DatasetRef, TaskDocument, TaskInput};
 use std::collections::BTreeSet;
 
 /// What a task's chain does to a dataset.
@@ -42,8 +42,9 @@ impl TaskService {
         let dependencies: BTreeSet<TaskId> = references(spec).filter_map(|id| id.parse().ok()).collect();
 
         let mut writers = BTreeSet::from_iter(ResumeSource::of(spec).map(|source| source.task));
-        for input in &spec.job.datasets {
-            if let Ok(DatasetRef { name, version: Some(version) }) = input.from.parse() {
+        let inputs = spec.job.datasets.iter().chain(&spec.job.dataset_parts).chain(&spec.job.taken_parts);
+        for address in inputs.map(|input| &input.from).chain(&spec.job.each) {
+            if let Ok(DatasetPath { dataset: DatasetRef { name, version: Some(version) }, .. }) = address.parse() {
                 writers.extend(self.read_model().records().writer_of(project, &name, version)?);
             }
         }
@@ -117,7 +118,7 @@ impl TaskService {
     ) -> Result<ChainVersion, TaskError> {
         let writers = self.writers_in_chain(&dataset.name, dependencies).await?;
         for writer in &writers {
-            if self.read_model().state(*writer)? != Some(TaskState::Succeeded) {
+            if self.deferred().state(*writer).or(self.read_model().state(*writer)?) != Some(TaskState::Succeeded) {
                 return Ok(ChainVersion::Unwritten);
             }
         }

@@ -29,6 +29,7 @@ pub(crate) mod names;
 mod notify;
 mod outage;
 pub(crate) mod outputs;
+pub mod pipelines;
 pub mod places;
 mod planning;
 pub mod plans;
@@ -136,6 +137,7 @@ pub struct TaskService {
     usage: Shared<usage::LiveUsage>,
     submissions: SubmissionLocks,
     plans: RecentPlans,
+    assignments: pipelines::Assignments,
     checkpoints: Option<Shared<TaskCheckpoints>>,
     datasets: std::sync::OnceLock<Arc<dyn datasets::DatasetCatalogue>>,
     /// The region's users, which are read after the service has started.
@@ -165,6 +167,7 @@ impl TaskService {
             usage: Shared::default(),
             submissions,
             plans: RecentPlans::default(),
+            assignments: Default::default(),
             checkpoints: None,
             datasets: Default::default(),
             authority: std::sync::OnceLock::new(),

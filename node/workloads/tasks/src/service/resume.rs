@@ -104,6 +104,12 @@ impl TaskService {
         if source.job.array.is_none() {
             self.resume_source(task, selector).await?.ok_or_else(missing)?.add_to(spec);
             Ok(Some(self.job_of(task)?))
+        } else if source.job.each.is_some() || spec.job.each.is_some() {
+            let why = format!(
+                "with `each`, an element could get the checkpoint of another file: run `causeway task retry {task}`, or name \
+                 one element, as in {task}.0"
+            );
+            Err(ApiError::parameter("resume", why))
         } else if Sweep::of(&spec.job.sweep) != Sweep::of(&source.job.sweep) && spec.job.array.is_some() {
             let why = format!(
                 "the sweep differs from that of task {task}, so an element would get the checkpoint of other values: \

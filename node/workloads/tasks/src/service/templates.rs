@@ -21,6 +21,7 @@ impl TaskService {
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
         self.promote_task_inputs(owner, spec).await?;
         self.pin_datasets(project, spec).await?;
+        self.take_parts(owner, spec).await?;
         let need = self.admit(Candidate::of_project(project, spec, Purpose::Keep)).await?.need;
 
         let restrictions = self.template_restrictions(spec)?;

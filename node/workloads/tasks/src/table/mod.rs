@@ -8,6 +8,8 @@ pub(crate) mod metrics;
 mod order;
 mod parameters;
 
+pub(crate) use parameters::script_in;
+
 pub use crate::routes::list::TableQuery;
 pub use crate::service::environments::recipe::is_built_dataset;
 pub use groups::{TaskGroup, array_of, object_id};

@@ -74,7 +74,7 @@ fn is_set_by_causeway(variable: &str, kind: Option<&TaskKind>) -> bool {
 }
 
 /// The script that a command passes to a shell.
-fn script_in(command: &[String]) -> Option<&str> {
+pub(crate) fn script_in(command: &[String]) -> Option<&str> {
     script_of(command).or(match command {
         [shell, option, script, ..] if shell.ends_with("sh") && option.ends_with('c') => Some(script.as_str()),
         _ => None,

@@ -10,7 +10,7 @@ use super::{credentials_warning, progress, some_of, use_slashes};
 use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::Output;
-use adapter_files::archive::{ArchiveError, Limits, UnpackOptions, move_file, place_file, unpack};
+use adapter_files::archive::{ArchiveError, Limits, UnpackOptions, move_file, place_file, unpack_only};
 use adapter_files::folder::{
     ArchivePart, Entry, EntryKind, FilePart, IGNORE_FILE, MANIFEST_BYTES_MAX, Manifest, Selection, SourceFile,
     digest_of, list_dataset, split_for_upload,
@@ -21,7 +21,7 @@ use cpi::ids::ContentDigest;
 use indicatif::ProgressBar;
 use node_api::datasets::NewDataset;
 use std::collections::BTreeMap;
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Seek as _};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -126,13 +126,31 @@ async fn download_manifest(client: &Client, digest: ContentDigest, size_bytes: u
     }
 }
 
+/// A file or folder inside a stored folder.
+pub(crate) struct FolderPart {
+    pub path: String,
+    /// The positions of the manifest's archives that have some of it.
+    pub archives: Vec<u32>,
+}
+
+impl FolderPart {
+    /// The parts of `manifest` that it needs.
+    fn select(&self, manifest: Manifest) -> Manifest {
+        let archives = (0..).zip(manifest.archives).filter(|(at, _)| self.archives.contains(at));
+        let files = manifest.files.into_iter().filter(|file| Path::new(&file.path).starts_with(&self.path));
+        Manifest::new(archives.map(|(_, archive)| archive).collect(), files.collect())
+    }
+}
+
 /// Downloads the folder with the manifest `digest`. What is there already is not fetched. The parts are requested by
-/// their names in the manifest `listed`, if there is one.
+/// their names in the manifest `listed`, if there is one. With `part`, nothing outside it is written, and nothing
+/// is removed.
 pub(crate) async fn download_folder(
     client: &Client,
     output: &Output,
     (digest, size_bytes): (ContentDigest, u64),
     listed: Option<ContentDigest>,
+    part: Option<&FolderPart>,
     mut checkout: Checkout,
 ) -> Result<(), CliError> {
     let target = checkout.folder.clone();
@@ -145,6 +163,12 @@ pub(crate) async fn download_folder(
         names.extend(manifest.parts().zip(listed.parts()).map(|((sha256, _), (name, _))| (sha256, name)));
     }
     let source_of = |sha256: ContentDigest| names.get(&sha256).copied().unwrap_or(sha256);
+
+    let manifest = match part {
+        Some(part) => part.select(manifest),
+        None => manifest,
+    };
+    let only = part.map_or_else(Default::default, |part| local_path(part.path.as_bytes()));
 
     let (total, reading) = (manifest.parts_bytes(), progress(output, None, "comparing"));
     let folder = target.to_owned();
@@ -203,8 +227,11 @@ pub(crate) async fn download_folder(
         };
         if let Some(whole) = download(client, &item, target, &local, &bar).await? {
             reused_bytes += whole.reused_bytes;
-            checkout.expect_archive(&whole.file)?;
-            unpack(&whole.file, target, ".", &options).map_err(failed)?;
+            if part.is_none() {
+                checkout.expect_archive(&whole.file)?;
+            }
+            (&whole.file).rewind()?;
+            unpack_only(&whole.file, target, ".", &only, &options).map_err(failed)?;
             continue;
         }
         let archive = receive_named(client, source_of(digest), Verifier::new(digest, &[]), &bar, move |content| {
@@ -214,13 +241,20 @@ pub(crate) async fn download_folder(
             Ok(archive)
         })
         .await?;
-        checkout.expect_archive(&archive)?;
-        unpack(archive, target, ".", &options).map_err(failed)?;
+        if part.is_none() {
+            checkout.expect_archive(&archive)?;
+        }
+        (&archive).rewind()?;
+        unpack_only(archive, target, ".", &only, &options).map_err(failed)?;
     }
     bar.finish_and_clear();
     report_reuse(output, reused_bytes, total);
 
     checkout.names.report(output);
+    if part.is_some() {
+        return Ok(());
+    }
+
     let Leftovers { removed, kept } = checkout.finish()?;
     if !removed.is_empty() {
         output.say(format!("removed what this version does not have: {}", some_of(&removed)));

@@ -188,6 +188,8 @@ fn replaced(folder: &LocalFolder, folders: &[LocalFolder], spec: &TaskDocument) 
         .chain(others.filter_map(|path| below(path)).filter(|path| !is_folder(path)))
         .chain(same)
         .chain(job.mounted_paths().filter_map(|path| below(path)))
+        .chain(job.dataset_parts.iter().filter_map(|part| below(&part.path)))
+        .chain(job.each_folder().and_then(|path| below(&path)))
         // The run's own files go there.
         .chain(below(".causeway"))
         .collect()

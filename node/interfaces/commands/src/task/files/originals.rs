@@ -43,7 +43,7 @@ pub(crate) async fn fetch_uploads(
         }
 
         let checkout = Checkout::begin(&place, &folder.digest.to_string(), false)?;
-        download_folder(client, output, (folder.digest, folder.size_bytes), None, checkout).await?;
+        download_folder(client, output, (folder.digest, folder.size_bytes), None, None, checkout).await?;
         count += 1;
     }
 

@@ -125,6 +125,7 @@ impl TaskService {
                     Action::Prepare => service.prepare(id).await,
                     Action::Create(position) => service.create(id, position).await,
                     Action::Cancel(position) => service.cancel_element(id, position).await,
+                    Action::Merge => service.merge(id).await,
                 }
             });
         }
@@ -197,7 +198,20 @@ impl TaskService {
         });
     }
 
+    async fn merge(&self, id: TaskId) {
+        // With the ends of all elements on disk, a restart cannot run one again whose outputs have expired since.
+        self.deferred().store_progress(self.read_model());
+
+        let result = self.merge_outputs(id).await.map_err(failure_of);
+        self.deferred().update(self.read_model(), id, |task| task.schedule.merged(result));
+    }
+
     async fn create(&self, id: TaskId, position: u32) {
+        if self.deferred().read(id, DeferredTask::is_idle) == Some(true) {
+            let succeed = |task: &mut DeferredTask| task.schedule.created(position, Ok(TaskState::Succeeded));
+            return self.deferred().update(self.read_model(), id, succeed);
+        }
+
         let found = self.deferred().read(id, |task| {
             let document = task.row.prepared.as_ref().unwrap_or(&task.row.document).clone();
             let index = task.indices.get(position);
@@ -254,7 +268,7 @@ impl TaskService {
             None => recorded.as_ref().and_then(|it| it.job),
         };
 
-        let mut spec = self.element_document(task, job, document, place).await?;
+        let mut spec = self.element_document(task, owner, job, document, place).await?;
         if let Some(admission) = &recorded {
             admission.amounts().apply_to(&mut spec);
         }
@@ -290,6 +304,7 @@ impl TaskService {
     async fn element_document(
         &self,
         task: TaskId,
+        owner: Owner<'_>,
         job: Option<JobId>,
         document: &[u8],
         place: Option<(TaskId, u32)>,
@@ -304,6 +319,10 @@ impl TaskService {
         spec.expand_paths_in_job(&variables, job);
         if let Some((_, index)) = place {
             spec.select_sweep_element(index);
+            self.take_element_file(owner, &mut spec, index).await?;
+
+            // The array writes the datasets, from the outputs that its elements return.
+            spec.job.dataset_outputs.clear();
         }
         (spec.job.array, spec.job.max_failures) = (None, None);
         (spec.job.after, spec.job.after_any) = (Vec::new(), Vec::new());

@@ -34,8 +34,13 @@ pub(crate) fn source_of(input: &TaskInput) -> Result<TaskId, TaskError> {
 }
 
 /// Whether two paths are the same output. A folder may be written with or without its slash.
-fn is_same(a: &str, b: &str) -> bool {
+pub(super) fn is_same(a: &str, b: &str) -> bool {
     a.trim_end_matches('/') == b.trim_end_matches('/')
+}
+
+/// A dataset of `spec` whose version is not known yet.
+fn unpinned(spec: &TaskDocument) -> Option<&DatasetInput> {
+    spec.job.datasets.iter().chain(&spec.job.dataset_parts).find(|input| input.pinned.is_none())
 }
 
 /// Joins relative paths, of which either may be `.`.
@@ -66,6 +71,10 @@ impl TaskService {
         let mut datasets = other.job.dataset_outputs.iter();
         if let Some(dataset) = datasets.find(|it| is_same(&other.outputs[it.index].path, &input.output)) {
             let why = format!("task {:?} writes it to a dataset: use `from: {}`, and `after`", other.name, dataset.to);
+            return Err(invalid(&field, why));
+        }
+        if other.job.each_plan.as_ref().is_some_and(|plan| plan.reused > 0) {
+            let why = format!("task {:?} has reused earlier results, so only its dataset has all of them", other.name);
             return Err(invalid(&field, why));
         }
         let written: Vec<String> = other.outputs.iter().map(|output| output.path.clone()).collect();
@@ -113,17 +122,19 @@ impl TaskService {
         self.inherit_from_dependencies(row, &spec).await?;
 
         let has_environment = self.take_environment(Owner::parse(&row.principal).project, &mut spec).await?;
-        if spec.job.datasets.iter().any(|input| input.pinned.is_none()) {
+        if unpinned(&spec).is_some() {
             // The dependencies have ended, and some of them wrote these datasets.
             self.pin_datasets(Owner::parse(&row.principal).project, &mut spec).await?;
-            if let Some(DatasetInput { from, .. }) = spec.job.datasets.iter().find(|input| input.pinned.is_none()) {
+            if let Some(DatasetInput { from, .. }) = unpinned(&spec) {
+                let dataset = from.split('/').next().unwrap_or_default();
                 return Err(lost(format!(
-                    "the earlier task that was to write {from} did not succeed; to read another version, name it, as in {from}@1"
+                    "the earlier task that was to write {dataset} did not succeed; to read another version, name it, as in {dataset}@1"
                 )));
             }
-        } else if spec.job.task_inputs.is_empty() && !has_environment {
+        } else if spec.job.task_inputs.is_empty() && spec.job.dataset_parts.is_empty() && !has_environment {
             return Ok(None);
         }
+        self.take_parts(Owner::parse(&row.principal), &mut spec).await?;
 
         let lineage = self.lineage_of(Owner::parse(&row.principal).project, &spec)?;
         self.read_model().records().note_lineage(row.id, &lineage);

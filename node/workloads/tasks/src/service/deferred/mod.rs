@@ -1,10 +1,11 @@
 //! Accepts, cancels and retries arrays and tasks with dependencies. `driver` submits the elements that pass `checks`,
-//! `inputs` and `gather` turn the outputs of dependencies into inputs, and `view` renders them.
+//! `inputs` and `gather` turn the outputs of dependencies into inputs, `merge` writes an array's datasets, and `view` renders them.
 
 mod checks;
 pub(crate) mod driver;
 pub(crate) mod gather;
 pub(crate) mod inputs;
+mod merge;
 mod promotion;
 mod view;
 
@@ -32,9 +33,11 @@ const OPEN_MAX: usize = 20_000;
 /// Maximum number of different tasks that one document names.
 const DEPENDENCIES_MAX: usize = 200;
 
-/// Whether a document is an array or has dependencies.
+/// Whether a document is an array, has dependencies, or has yet to get a part of a dataset.
 pub(super) fn is_deferred(spec: &TaskDocument) -> bool {
     spec.job.array.is_some()
+        || spec.job.each.is_some()
+        || !spec.job.dataset_parts.is_empty()
         || !spec.job.after.is_empty()
         || !spec.job.after_any.is_empty()
         || !spec.job.task_inputs.is_empty()

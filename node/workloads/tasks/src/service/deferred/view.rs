@@ -1,6 +1,7 @@
 //! Renders deferred tasks in the forms of ordinary ones, so that the same routes serve both.
 
-use super::inputs::join;
+use super::driver::stored_document;
+use super::inputs::{is_same, join};
 use crate::deferred::DeferredTask;
 use crate::service::explain::explain_view;
 use crate::service::list::ALL as STATES;
@@ -42,8 +43,8 @@ fn array_view(task: &DeferredTask) -> Option<Box<ArrayView>> {
     Some(Box::new(ArrayView {
         indices: array.indices.clone(),
         concurrency: schedule.snapshot().concurrency,
-        total: task.indices.len() as u32,
-        states: counts.filter(|(_, count)| *count > 0).collect(),
+        total: if task.is_idle() { 0 } else { task.indices.len() as u32 },
+        states: counts.filter(|(_, count)| *count > 0 && !task.is_idle()).collect(),
         summary: task.summary(),
         failed_indices: (schedule.count(TaskState::Failed) > 0).then(|| ranges(failed)),
     }))
@@ -73,6 +74,12 @@ impl TaskService {
             {
                 reason.sentence = "The task waits for other tasks to end.".to_owned();
                 reason.next_step = "No action needed: those in `after_any` need not succeed.".to_owned();
+            }
+            if let Some(reason) = reason.as_mut().filter(|it| it.code == ReasonCode::InvalidTask.code())
+                && task.schedule.awaits_merge()
+            {
+                reason.sentence = "The elements have succeeded, but their outputs cannot be merged.".to_owned();
+                reason.next_step = format!("`causeway get {}` downloads each element's outputs.", short_id(id));
             }
             if let Some(reason) = reason.as_mut().filter(|_| task.schedule.is_unpaid()) {
                 reason.next_step = "A retry adds no money: submit the remaining indices with a new budget.".to_owned();
@@ -177,6 +184,9 @@ impl TaskService {
     /// The outputs of an array's elements, in a folder for each of them. With `wait`, as in [`Self::await_results`].
     pub(crate) async fn array_artifacts(&self, id: TaskId, wait: bool) -> Result<Vec<ArtifactView>, TaskError> {
         let sweep = self.deferred().read(id, |task| task.sweep.clone()).flatten();
+        let has_succeeded = self.deferred().state(id) == Some(TaskState::Succeeded);
+        let array = stored_document(&self.document(id)?)?;
+
         let mut all = Vec::new();
         for (index, element) in self.deferred().read(id, DeferredTask::created).unwrap_or_default() {
             tokio::task::coop::consume_budget().await;
@@ -189,7 +199,16 @@ impl TaskService {
             }
             let folder = sweep.as_ref().map_or_else(|| index.to_string(), |sweep| sweep.folder(index));
             let below = |path: &str| join(&folder, path);
-            all.extend(self.view(&task).artifacts.into_iter().map(|file| ArtifactView {
+
+            let mut outputs = self.view(&task).artifacts;
+            if has_succeeded && !array.job.dataset_outputs.is_empty() {
+                let merged = self.merged_paths(&array, element)?;
+                outputs.retain(|file| {
+                    !merged.iter().any(|it| is_same(it, file.archive_of.as_ref().unwrap_or(&file.path)))
+                });
+            }
+
+            all.extend(outputs.into_iter().map(|file| ArtifactView {
                 path: below(&file.path),
                 archive_of: file.archive_of.as_deref().map(below),
                 unpack_into: file.unpack_into.as_deref().map(below),

@@ -55,7 +55,8 @@ impl Results<'_> {
             None => self.tasks.deferred().read(id, |task| task.row.document.clone()),
         };
         let Some(document) = document else { return Ok(BTreeSet::new()) };
-        let spec = read_document(&document).map_err(|error| io::Error::other(error.to_string()))?;
+        let mut spec = read_document(&document).map_err(|error| io::Error::other(error.to_string()))?;
+        spec.restore_dataset_paths();
 
         let submitted = array_of(self.tasks, id).unwrap_or(id);
         let taken = self.tasks.records().lineage(submitted)?.unwrap_or_default().task_inputs;

@@ -168,8 +168,10 @@ impl TaskService {
         self.pin_tasks(owner, &mut new.spec).await?;
         self.pin_datasets(owner.project, &mut new.spec).await?;
         if new.kind == TaskKind::Batch {
+            self.plan_each(owner.project, &mut new.spec, Some(owner.user)).await?;
             self.check_origin_of_resolved(owner.project, &new.spec).await?;
         }
+        self.take_small_parts(owner, &mut new.spec).await?;
 
         let _waiter = if has_environment { Some(self.build_waiters_lock.read().await) } else { None };
         let key = new.idempotency_key.as_deref();

@@ -5,7 +5,7 @@ use crate::service::error::KEY_BYTES_MAX;
 use crate::service::{TaskError, TaskService, document_of, now_ms};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::{JobId, PathVariables, TaskDocument};
+use cpi::task::job::{DatasetPath, JobId, PathVariables, TaskDocument};
 
 fn origin_of_key(key: &str) -> Option<&str> {
     Some(key.strip_prefix("origin:")?.split_once(':')?.0)
@@ -26,6 +26,20 @@ fn unpin_like(earlier: &mut TaskDocument, spec: &TaskDocument) {
             stored.from.clone_from(&written.from);
         }
     }
+
+    earlier.restore_dataset_paths();
+    let parts = earlier.job.dataset_parts.iter_mut().map(|part| &mut part.from);
+    let written_parts = spec.job.dataset_parts.iter().map(|part| &part.from);
+    for (stored, written) in parts.zip(written_parts).chain(earlier.job.each.iter_mut().zip(&spec.job.each)) {
+        let (Ok(pinned), Ok(mut named)) = (stored.parse::<DatasetPath>(), written.parse::<DatasetPath>()) else {
+            continue;
+        };
+        named.dataset.version = named.dataset.version.or(pinned.dataset.version);
+        if named == pinned {
+            stored.clone_from(written);
+        }
+    }
+
     if !spec.job.dataset_outputs.is_empty() {
         earlier.placement.residency.retain(|_| !spec.placement.residency.is_empty());
         earlier.placement.classification.take_if(|_| spec.placement.classification.is_none());
