@@ -96,6 +96,8 @@ pub(super) const BYTES_FOLLOW: u8 = 2;
 pub(super) const NAMING_LIST_FOLLOWS: u8 = 3;
 /// Like [`LIST_FOLLOWS`], for a folder that is named by its manifest. Its salt and its manifest take the list's place.
 pub(super) const MANIFEST_FOLLOWS: u8 = 4;
+/// Like [`LIST_FOLLOWS`], for a bundle that the sender encrypts on request. The list has aliases in place of digests.
+pub(super) const ALIASES_FOLLOW: u8 = 5;
 
 impl Chunked {
     pub fn to_header(self) -> bytes::Bytes {

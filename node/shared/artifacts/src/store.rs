@@ -102,7 +102,6 @@ pub(super) struct Inner {
     pub(super) outages: crate::outages::Outages,
     pub(super) offers: crate::sealed::Offers,
     pub(super) task_keys: crate::bundles::KeySource,
-    pub(super) frame_cache: crate::bundles::FrameCache,
     pub(super) task_projects: crate::chunked::lists::TaskProjects,
 }
 
@@ -160,7 +159,6 @@ impl ArtifactStore {
             outages: Default::default(),
             offers: Default::default(),
             task_keys: Default::default(),
-            frame_cache: Default::default(),
             task_projects: Default::default(),
         };
 

@@ -1,5 +1,6 @@
 //! Tests of the store and of transfers between two stores.
 
+mod bundles;
 mod chunks;
 mod crashes;
 mod custody;

@@ -4,27 +4,14 @@ use super::{CHUNKED_BUNDLE_BYTES_MIN, PlainFile};
 use crate::chunked::assembly::{Assembly, Receiver};
 use crate::error::PutError;
 use crate::layout::{Name, View};
-use crate::sealed::{UNSTATED, cut};
+use crate::sealed::{cut, cut_bytes};
 use crate::store::ArtifactStore;
-use adapter_contract::sync::lock;
 use adapter_files::chunks::{CHUNK_BYTES_MIN, Chunk, ChunkList};
 use adapter_files::sealed::{BundleIndex, BundledArtifact, BundledChunk, FRAME_OVERHEAD_BYTES, SealKey};
-use adapter_files::store::for_each;
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use data_encoding::BASE64;
-use std::collections::HashMap;
 use std::io;
-use std::ops::Range;
-use std::sync::{Mutex, OnceLock};
-
-/// The cache is emptied at this size, which covers 400 GiB of content.
-const CACHED_STRETCHES_MAX: usize = 200_000;
-
-/// The chunks of the stretches of bundles that were listed, by the digest of their frames' keys. A checkpoint's unchanged
-/// chunks are then not read for its next list.
-#[derive(Debug, Default)]
-pub(crate) struct FrameCache(Mutex<HashMap<ContentDigest, Vec<Chunk>>>);
 
 struct Frame {
     offset: u64,
@@ -39,6 +26,18 @@ impl Frame {
     fn end(&self) -> u64 {
         self.offset + self.chunk.size_bytes + FRAME_OVERHEAD_BYTES
     }
+}
+
+/// Cuts consecutive frames into chunks. A frame's key determines its bytes, and a digest of keys reveals none of them.
+fn aliases_of(frames: &[Frame]) -> impl Iterator<Item = Chunk> {
+    let keys: String = frames.iter().map(|frame| frame.key.to_text()).collect();
+    let length = (frames[frames.len() - 1].end() - frames[0].offset) as usize;
+    let chunk_bytes = cut_bytes(length);
+
+    (0..length).step_by(chunk_bytes).map(move |offset| {
+        let alias = ContentDigest::of(format!("{keys} {offset}").as_bytes());
+        Chunk::new(alias, chunk_bytes.min(length - offset) as u64)
+    })
 }
 
 /// It keeps the chunks of its artifacts, even if those are deleted.
@@ -131,45 +130,21 @@ impl Bundle {
         Ok(joined.into())
     }
 
-    /// Its chunks. They end where frames do, so that unchanged frames give unchanged chunks. Blocking.
-    pub fn list(&self) -> io::Result<ChunkList> {
-        let mut stretches: Vec<(Range<usize>, OnceLock<Vec<Chunk>>)> = Vec::new();
+    /// The aliases of its chunks. Those end where frames do, so that unchanged frames give unchanged chunks. It reads only
+    /// the last few frames. Blocking.
+    pub fn aliases(&self) -> io::Result<ChunkList> {
+        let mut chunks = Vec::new();
         let mut first = 0;
         for (index, frame) in self.frames.iter().enumerate() {
             if frame.end() - self.frames[first].offset >= CHUNK_BYTES_MIN as u64 {
-                stretches.push((first..index + 1, OnceLock::new()));
+                chunks.extend(aliases_of(&self.frames[first..=index]));
                 first = index + 1;
             }
         }
 
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        for_each(&stretches, threads, &|(frames, chunks)| {
-            self.chunks_of(&self.frames[frames.clone()]).map(|listed| drop(chunks.set(listed)))
-        })?;
-
-        let mut chunks: Vec<_> =
-            stretches.into_iter().filter_map(|(_, chunks)| chunks.into_inner()).flatten().collect();
         let rest = self.frames.get(first).map_or(self.frames_bytes(), |frame| frame.offset);
         chunks.extend(cut(&self.read(rest, self.size_bytes() - rest)?));
         Ok(ChunkList::of(&chunks))
-    }
-
-    fn chunks_of(&self, frames: &[Frame]) -> io::Result<Vec<Chunk>> {
-        let cache = &self.store.inner.frame_cache.0;
-        let id = ContentDigest::of(frames.iter().map(|frame| frame.key.to_text()).collect::<String>().as_bytes());
-        if let Some(chunks) = lock(cache).get(&id) {
-            return Ok(chunks.clone());
-        }
-
-        let start = frames[0].offset;
-        let chunks: Vec<_> = cut(&self.read(start, frames[frames.len() - 1].end() - start)?).collect();
-
-        let mut cache = lock(cache);
-        if cache.len() >= CACHED_STRETCHES_MAX {
-            cache.clear();
-        }
-        cache.insert(id, chunks.clone());
-        Ok(chunks)
     }
 
     /// Stores it, for a provider that is also a custodian. Blocking.
@@ -179,8 +154,8 @@ impl Bundle {
             return self.store.put_file_or_bundle(&bytes, name).map(drop);
         }
 
-        let list = self.list().map_err(PutError::Source)?;
-        let receiver = Receiver { name: Name::List(UNSTATED), ..Receiver::new("bundle".to_owned(), &|_| false) };
+        let list = self.aliases().map_err(PutError::Source)?;
+        let receiver = Receiver { name: Name::Aliases, ..Receiver::new("bundle".to_owned(), &|_| false) };
         let mut assembly = Assembly::open(&self.store, name, list, receiver)?;
         assembly.reserve()?;
 

@@ -10,7 +10,7 @@ mod bundle;
 mod fetching;
 mod opening;
 
-pub(crate) use bundle::{Bundle, FrameCache};
+pub(crate) use bundle::Bundle;
 pub(crate) use fetching::OpenedBundles;
 
 use crate::store::ArtifactStore;

@@ -11,6 +11,7 @@ use crate::layout::{Layout, Name};
 use crate::objects::{Loan, ObjectId, THREADS, is_chunk_lost};
 use crate::plain::PlainCopy;
 use crate::room::Promise;
+use crate::sealed::UNSTATED;
 use crate::store::ArtifactStore;
 use crate::verify::READ_FOR_REUSE_BYTES;
 use adapter_contract::sync::lock;
@@ -34,7 +35,7 @@ pub(crate) struct Receiver<'a> {
     /// Which of those the sender is entitled to.
     pub may_reuse: &'a dyn Fn(&ContentDigest) -> bool,
     pub turn: Option<TransferLock>,
-    /// Unless it is [`Name::Content`], the caller has checked the list against it.
+    /// If it covers the list, the caller has checked that.
     pub name: Name,
 }
 
@@ -46,16 +47,17 @@ impl<'a> Receiver<'a> {
 
 /// A chunk of the batch. It begins with its bytes or with its object.
 struct Step {
-    chunk: Chunk,
+    listed: Chunk,
     offset: u64,
     /// Given up when they are written, unless the whole is hashed.
     bytes: Mutex<Option<Bytes>>,
-    id: OnceLock<ObjectId>,
+    row: OnceLock<(Chunk, ObjectId)>,
 }
 
 pub(crate) struct Assembly {
     store: ArtifactStore,
     digest: ContentDigest,
+    owner: String,
     scope: Option<Scope>,
     name: Name,
     /// Whether reused chunks are read even if nothing needs their bytes, which finds damage.
@@ -96,11 +98,13 @@ impl Assembly {
         }
 
         let size_bytes: u64 = list.iter().map(|chunk| chunk.size_bytes).sum();
-        let checks_reused = matches!(receiver.name, Name::List(_)) && size_bytes <= READ_FOR_REUSE_BYTES;
+        let checks_reused =
+            matches!(receiver.name, Name::List(_) | Name::Aliases) && size_bytes <= READ_FOR_REUSE_BYTES;
         let plan = Arc::new(Plan::new(store, digest, list, &receiver));
         let mut assembly = Self {
             store: store.clone(),
             digest,
+            owner: receiver.owner,
             scope: receiver.scope,
             name: receiver.name,
             checks_reused,
@@ -124,7 +128,8 @@ impl Assembly {
     fn replay(&mut self) -> Result<(), PutError> {
         for records in self.journal.records().chunks(THREADS) {
             for (id, _) in records {
-                self.enqueue(None, OnceLock::from(*id));
+                let Some(chunk) = self.journalled_chunk(*id) else { break };
+                self.enqueue(None, OnceLock::from((chunk, *id)));
             }
 
             let batch = std::mem::take(&mut self.batch);
@@ -146,10 +151,20 @@ impl Assembly {
         self.journal.truncate(self.next, self.offset).map_err(PutError::disk)
     }
 
+    /// The next chunk, which the journal has as the object `id`. Only that object tells what an alias stands for.
+    fn journalled_chunk(&self, id: ObjectId) -> Option<Chunk> {
+        let listed = self.chunk()?;
+        match (&self.name, self.plan.place(&listed)) {
+            (Name::Aliases, Some(Place::Object(chunk, reused))) if reused == id => Some(chunk),
+            (Name::Aliases, _) => self.store.objects().identify(id).filter(|it| it.size_bytes == listed.size_bytes),
+            _ => Some(listed),
+        }
+    }
+
     /// Sets aside the space for the chunks that are left to write.
     pub fn reserve(&mut self) -> Result<(), PutError> {
         let left = self.plan.list.iter().skip(self.next);
-        let new = left.filter(|chunk| !matches!(self.plan.place(chunk), Some(Place::Object(_))));
+        let new = left.filter(|chunk| !matches!(self.plan.place(chunk), Some(Place::Object(..))));
         self.space = self.store.promise(new.map(|chunk| chunk.size_bytes).sum()).map_err(PutError::no_space)?;
         Ok(())
     }
@@ -175,7 +190,7 @@ impl Assembly {
         self.plan.list.get(self.next)
     }
 
-    /// Adds the next chunk, which the caller has verified. Fails like [`Self::flush`].
+    /// Adds the next chunk, which the caller has verified unless it has an alias. Fails like [`Self::flush`].
     pub fn push(&mut self, bytes: Bytes) -> Result<(), PutError> {
         self.enqueue(Some(bytes), OnceLock::new());
         self.flush_if_full()
@@ -184,8 +199,8 @@ impl Assembly {
     /// Adds the next chunk, which must not be missing, from its place. Fails like [`Self::flush`].
     pub fn copy(&mut self, chunk: &Chunk) -> Result<(), PutError> {
         match self.plan.place(chunk).expect("the chunk is not missing") {
-            Place::Object(id) => {
-                self.enqueue(None, OnceLock::from(id));
+            Place::Object(chunk, id) => {
+                self.enqueue(None, OnceLock::from((chunk, id)));
                 self.flush_if_full()
             }
             Place::Range { base, offset } => {
@@ -203,11 +218,11 @@ impl Assembly {
         }
     }
 
-    fn enqueue(&mut self, bytes: Option<Bytes>, id: OnceLock<ObjectId>) {
-        let Some(chunk) = self.chunk() else { return };
-        self.batch.push(Step { chunk, offset: self.offset, bytes: Mutex::new(bytes), id });
+    fn enqueue(&mut self, bytes: Option<Bytes>, row: OnceLock<(Chunk, ObjectId)>) {
+        let Some(listed) = self.chunk() else { return };
+        self.batch.push(Step { listed, offset: self.offset, bytes: Mutex::new(bytes), row });
         self.next += 1;
-        self.offset += chunk.size_bytes;
+        self.offset += listed.size_bytes;
     }
 
     fn flush_if_full(&mut self) -> Result<(), PutError> {
@@ -234,7 +249,7 @@ impl Assembly {
         let unread: Vec<&Step> = batch.iter().filter(|step| self.needs_reading(step)).collect();
         for_each(&unread, batch.len(), &|step| self.read(step)).map_err(PutError::Source)?;
 
-        let unwritten: Vec<&Step> = batch.iter().filter(|step| step.id.get().is_none()).collect();
+        let unwritten: Vec<&Step> = batch.iter().filter(|step| step.row.get().is_none()).collect();
         let written = for_each(&unwritten, batch.len(), &|step| self.write(step));
         let recorded = written.and_then(|()| {
             let first = self.rows.len();
@@ -248,14 +263,14 @@ impl Assembly {
 
     /// Only a SHA-256 covers all bytes. The other names cover the digests of the chunks.
     fn needs_reading(&self, step: &Step) -> bool {
-        let is_stored = || step.id.get().is_some_and(|id| self.store.objects().has(*id, &step.chunk));
+        let is_stored = || step.row.get().is_some_and(|(chunk, id)| self.store.objects().has(*id, chunk));
         let needs_bytes = matches!(self.name, Name::Content) || self.plain.is_some() || self.checks_reused;
         lock(&step.bytes).is_none() && (needs_bytes || !is_stored())
     }
 
     fn read(&self, step: &Step) -> io::Result<()> {
-        let Some(id) = step.id.get().filter(|_| self.needs_reading(step)) else { return Ok(()) };
-        let bytes = self.store.objects().read(*id, &step.chunk)?;
+        let Some((chunk, id)) = step.row.get().filter(|_| self.needs_reading(step)) else { return Ok(()) };
+        let bytes = self.store.objects().read(*id, chunk)?;
         if let Some(plain) = &self.plain {
             plain.write(&bytes, step.offset);
         }
@@ -268,13 +283,14 @@ impl Assembly {
         let hold = &self.journal.hold;
         let mut held = lock(&step.bytes);
         let bytes = held.take().expect("a step without an object has bytes");
+        let chunk = if matches!(self.name, Name::Aliases) { Chunk::of(&bytes) } else { step.listed };
 
         let id = if matches!(self.name, Name::Content) {
-            objects.write(&step.chunk, held.insert(bytes), hold, &self.space)?
+            objects.write(&chunk, held.insert(bytes), hold, &self.space)?
         } else {
-            objects.write_consuming(&step.chunk, Cow::Owned(bytes.into()), hold, &self.space)?
+            objects.write_consuming(&chunk, Cow::Owned(bytes.into()), hold, &self.space)?
         };
-        step.id.get_or_init(|| id);
+        step.row.get_or_init(|| (chunk, id));
         Ok(())
     }
 
@@ -283,7 +299,7 @@ impl Assembly {
             if matches!(self.name, Name::Content) {
                 self.hasher.update(lock(&step.bytes).as_ref().expect("the chunk was read"));
             }
-            self.rows.push((step.chunk, *step.id.get().expect("the chunk was written")));
+            self.rows.push(*step.row.get().expect("the chunk was written"));
         }
     }
 
@@ -294,8 +310,10 @@ impl Assembly {
         self.store.remove_partial(&self.journal.path);
         stored.map_err(PutError::disk)?;
 
-        if matches!(self.name, Name::Content) {
-            self.store.save_list(&self.digest, &self.plan.list);
+        match self.name {
+            Name::Content => self.store.save_list(&self.digest, &self.plan.list),
+            Name::Aliases => self.store.save_aliases(&self.digest, &self.owner, &layout.table.rows, &self.plan.list),
+            Name::List(_) | Name::Manifest(_) => {}
         }
         if let Some(scope) = self.scope {
             self.store.add_to_scope(scope, &self.digest);
@@ -319,6 +337,7 @@ impl Assembly {
         match &self.name {
             Name::Manifest(folder) => return Ok(Layout::folder(folder, Naming::Manifest, rows)),
             Name::List(sha256) => return Ok(Layout::listed(*sha256, rows)),
+            Name::Aliases => return Ok(Layout::listed(UNSTATED, rows)),
             Name::Content => {}
         }
 

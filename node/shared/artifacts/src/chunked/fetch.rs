@@ -8,6 +8,7 @@ use super::request::Listed;
 use super::stream::Streams;
 use crate::error::PutError;
 use crate::fetch::{ArtifactFetcher, FetchError, TransferLock, Wanted, broken_task};
+use crate::layout::Name;
 use crate::progress::FileProgress;
 use crate::protocol::{Chunked, Transfer};
 use cpi::ids::{ContentDigest, MemberId};
@@ -101,6 +102,7 @@ impl ArtifactFetcher {
             digest,
             size_bytes: listed.size_bytes,
             first: member,
+            has_aliases: matches!(listed.name, Name::Aliases),
             early: Mutex::new(listed.early.take()),
             opener: Arc::clone(&self.opener),
             limits: self.store.limits(),
@@ -116,7 +118,7 @@ impl ArtifactFetcher {
             streams.limits.streams().min((listed.size_bytes - start.1).div_ceil(STREAM_BYTES_MIN).max(1) as usize);
         let mut running = JoinSet::new();
         let helpers = wanted.also_from.iter().copied().filter(|helper| ![member, self.me].contains(helper));
-        for from in helpers.chain([member]) {
+        for from in helpers.filter(|_| !streams.has_aliases).chain([member]) {
             let is_usable = Arc::new(OnceCell::new_with((from == member).then_some(true)));
             let count = if from == member { count.min(listed.streams_max) } else { count };
             for _ in 0..count {

@@ -2,7 +2,7 @@
 //! artifact's layout if that is a folder, or if clients with different boundaries have sent it.
 //!
 //! ```text
-//! chunks/<hex>           the encrypted list of an artifact
+//! chunks/<hex>           the encrypted list of an artifact, or the aliases of a bundle
 //! chunks/<scope>/<hex>   a hard link to the list that it had when it entered the scope; empty if it had none
 //! ```
 //!
@@ -65,8 +65,18 @@ impl ArtifactStore {
 
     /// Reads an artifact's list, or the one that it has in `scope`. Blocking.
     pub(crate) fn read_list(&self, digest: &ContentDigest, scope: Option<Scope>) -> Option<ChunkList> {
+        self.read_list_as(digest, scope, &list_name(digest))
+    }
+
+    /// `None` unless the list was saved as `name`. Blocking.
+    pub(super) fn read_list_as(
+        &self,
+        digest: &ContentDigest,
+        scope: Option<Scope>,
+        name: &ContentDigest,
+    ) -> Option<ChunkList> {
         let file = File::open(self.lists_folder(scope).join(digest.hex())).ok()?;
-        let source = Source::sealed(file, self.keys(), &list_name(digest)).ok()?;
+        let source = Source::sealed(file, self.keys(), name).ok()?;
         ChunkList::parse(source.read_range(0, source.size_bytes()).ok()?.into(), self.size(digest)?).ok()
     }
 
@@ -106,8 +116,13 @@ impl ArtifactStore {
 
     /// Stores a verified list. Blocking.
     pub(crate) fn save_list(&self, digest: &ContentDigest, list: &ChunkList) {
+        self.save_list_as(digest, &list_name(digest), list);
+    }
+
+    /// Stores a list that is authenticated as `name`. Blocking.
+    pub(super) fn save_list_as(&self, digest: &ContentDigest, name: &ContentDigest, list: &ChunkList) {
         let draft = self.draft_path("list");
-        let written = self.write_encrypted(&draft, &list_name(digest), &[list.as_bytes()]);
+        let written = self.write_encrypted(&draft, name, &[list.as_bytes()]);
         if let Err(error) = written.and_then(|_| std::fs::rename(&draft, self.lists_folder(None).join(digest.hex()))) {
             let _ = std::fs::remove_file(&draft);
             tracing::warn!(%digest, %error, "failed to store a chunk list");

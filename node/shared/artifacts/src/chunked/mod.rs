@@ -8,6 +8,7 @@
 //!    streams to each member --^--> verified chunks --------------------+
 //! ```
 
+pub(crate) mod aliases;
 pub(crate) mod assembly;
 mod early;
 mod fetch;

@@ -3,6 +3,7 @@
 
 use super::assembly::Receiver;
 use super::lists::Scope;
+use crate::layout::Name;
 use crate::objects::{Hold, ObjectId};
 use crate::store::ArtifactStore;
 use adapter_files::chunks::{Chunk, ChunkList};
@@ -18,12 +19,10 @@ const SEARCHED_MAX: usize = 16 << 20;
 /// Where a chunk is that needs no transfer.
 #[derive(Clone, Copy)]
 pub(super) enum Place {
-    Object(ObjectId),
+    /// An object and its chunk, which differs from the listed one if that is an alias.
+    Object(Chunk, ObjectId),
     /// In an artifact that is stored whole, or with other boundaries. `base` is an index of [`Plan::bases`].
-    Range {
-        base: usize,
-        offset: u64,
-    },
+    Range { base: usize, offset: u64 },
 }
 
 /// An artifact's chunks, and the places of those that need no transfer.
@@ -55,8 +54,10 @@ impl Plan {
             if lacking.is_empty() || searched > SEARCHED_MAX {
                 break;
             }
-            searched += plan.find_objects(store, &base, &mut lacking);
-            searched += receiver.scope.map_or(0, |scope| plan.find_ranges(store, &base, scope, &mut lacking));
+            searched += plan.find_objects(store, &base, receiver, &mut lacking);
+            if let Some(scope) = receiver.scope.filter(|_| !matches!(receiver.name, Name::Aliases)) {
+                searched += plan.find_ranges(store, &base, scope, &mut lacking);
+            }
         }
         plan
     }
@@ -70,16 +71,27 @@ impl Plan {
     }
 
     /// Returns the number of chunks that `base` has.
-    fn find_objects(&mut self, store: &ArtifactStore, base: &ContentDigest, lacking: &mut HashSet<Chunk>) -> usize {
+    fn find_objects(
+        &mut self,
+        store: &ArtifactStore,
+        base: &ContentDigest,
+        receiver: &Receiver<'_>,
+        lacking: &mut HashSet<Chunk>,
+    ) -> usize {
         let Ok(table) = store.read_table(base) else { return 0 };
-        for (chunk, id) in &table.rows {
-            if !lacking.contains(chunk) {
+        let listed = match receiver.name {
+            Name::Aliases => store.read_aliases(base, &receiver.owner, &table.rows).unwrap_or_default(),
+            _ => ChunkList::of(&table.chunks()),
+        };
+
+        for (listed, (chunk, id)) in listed.iter().zip(&table.rows) {
+            if !lacking.contains(&listed) {
                 continue;
             }
             self.hold.add(*id, chunk.size_bytes);
             if store.objects().can_read(*id, chunk) {
-                lacking.remove(chunk);
-                self.places.insert(*chunk, Place::Object(*id));
+                lacking.remove(&listed);
+                self.places.insert(listed, Place::Object(*chunk, *id));
             }
         }
         table.rows.len()

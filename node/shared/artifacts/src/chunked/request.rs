@@ -8,8 +8,8 @@ use crate::layout::{Folder, Name};
 use crate::objects::Salt;
 use crate::progress::FileProgress;
 use crate::protocol::{
-    Answer, BYTES_FOLLOW, Chunked, LIST_FOLLOWS, LIST_PENDING, MANIFEST_FOLLOWS, NAMING_LIST_FOLLOWS, TIMED_BYTES_MIN,
-    Transfer,
+    ALIASES_FOLLOW, Answer, BYTES_FOLLOW, Chunked, LIST_FOLLOWS, LIST_PENDING, MANIFEST_FOLLOWS, NAMING_LIST_FOLLOWS,
+    TIMED_BYTES_MIN, Transfer,
 };
 use adapter_files::chunks::{CHUNKED_BYTES_MIN, ChunkList};
 use adapter_files::sealed::{bundle_bytes_max, is_encrypted_name};
@@ -53,6 +53,7 @@ enum ListKind {
     Naming,
     /// A salt, and a folder's manifest.
     Manifest,
+    Aliases,
 }
 
 enum Failure {
@@ -165,6 +166,7 @@ impl Request<'_> {
                 LIST_FOLLOWS => break ListKind::Plain,
                 NAMING_LIST_FOLLOWS => break ListKind::Naming,
                 MANIFEST_FOLLOWS => break ListKind::Manifest,
+                ALIASES_FOLLOW if is_encrypted_name(&digest) => break ListKind::Aliases,
                 BYTES_FOLLOW if (offset..CHUNKED_BYTES_MIN).contains(&size_bytes) => {
                     drop(early);
                     return self.receive_bytes(stream, size_bytes, begun).await.map(Response::Stored);
@@ -238,7 +240,7 @@ impl Request<'_> {
         let bytes_max = match kind {
             ListKind::Manifest => size_bytes.min(MANIFEST_BYTES_MAX) + size_of::<Salt>() as u64,
             ListKind::Naming => ChunkList::bytes_max(size_bytes) + size_of::<ContentDigest>() as u64,
-            ListKind::Plain => ChunkList::bytes_max(size_bytes),
+            ListKind::Plain | ListKind::Aliases => ChunkList::bytes_max(size_bytes),
         };
         let (label, bytes) = read_list(&mut stream, bytes_max).await?;
         let label = (label != [0; 32]).then_some(ContentDigest(label));
@@ -275,6 +277,7 @@ async fn read_list(stream: &mut (impl AsyncRead + Unpin), bytes_max: u64) -> io:
 fn parse_list(mut bytes: Vec<u8>, digest: ContentDigest, size_bytes: u64, kind: ListKind) -> Option<(ChunkList, Name)> {
     match kind {
         ListKind::Plain => Some((ChunkList::parse(bytes, size_bytes).ok()?, Name::Content)),
+        ListKind::Aliases => Some((ChunkList::parse(bytes, size_bytes).ok()?, Name::Aliases)),
         ListKind::Naming => {
             let sha256 = ContentDigest(take_head(&mut bytes)?);
             let list = ChunkList::parse(bytes, size_bytes).ok()?;

@@ -237,7 +237,7 @@ impl ArtifactServer {
         let store = self.store.clone();
         let mut listing = spawn_blocking(move || {
             if let Some(file) = offered {
-                return Ok(((NAMING_LIST_FOLLOWS, file.naming_list()?), None));
+                return Ok((file.encoded_list()?, None));
             }
 
             // What it sends back may reuse these chunks.

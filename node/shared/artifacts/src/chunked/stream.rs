@@ -44,6 +44,8 @@ pub(super) struct Streams {
     pub size_bytes: u64,
     /// The member that sent the list.
     pub first: MemberId,
+    /// Whether that list has aliases, by which no chunk can be verified.
+    pub has_aliases: bool,
     /// A stream to `first`, until one of the streams takes it.
     pub early: Mutex<Option<EarlyStream>>,
     pub opener: Arc<dyn StreamOpener>,
@@ -178,8 +180,9 @@ impl Streams {
             };
             let bytes = self.read(&mut stream, chunk.size_bytes as usize).await?;
             let plain = self.plain.clone();
+            let has_aliases = self.has_aliases;
             let verify = move || {
-                let is_right = Chunk::of(&bytes) == chunk;
+                let is_right = has_aliases || Chunk::of(&bytes) == chunk;
                 if is_right && let Some(plain) = plain {
                     plain.write(&bytes, offset);
                 }

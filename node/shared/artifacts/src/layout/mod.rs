@@ -207,6 +207,8 @@ pub(crate) enum Name {
     List(ContentDigest),
     /// The manifest of this folder.
     Manifest(Folder),
+    /// Nothing. It is a bundle, and its list has [aliases](crate::chunked::aliases) in place of digests.
+    Aliases,
 }
 
 /// A folder as one run saved it.

@@ -334,6 +334,12 @@ impl Objects {
         }
     }
 
+    /// The chunk that an object of [`Self::write`] has. `None` if it cannot be read.
+    pub fn identify(&self, id: ObjectId) -> Option<Chunk> {
+        let (bytes, _) = self.fetch(id).ok()?;
+        Some(Chunk::of(&bytes)).filter(|chunk| self.keys.shared_id(chunk) == id)
+    }
+
     /// An object on the disk with its key, if this node encrypted it after verifying `chunk`. It may be damaged.
     pub fn read_encrypted(&self, id: ObjectId, chunk: &Chunk) -> Option<(Vec<u8>, ChunkKey)> {
         if !self.index.is_stored(id) || id != self.keys.shared_id(chunk) {

@@ -23,7 +23,7 @@ mod sealing;
 pub(crate) use offers::{OfferedFile, Offers};
 pub use opening::UnsealError;
 pub use sealing::{SealedCopy, SealedPart};
-pub(crate) use sealing::{UNSTATED, cut};
+pub(crate) use sealing::{UNSTATED, cut, cut_bytes};
 
 use std::io;
 

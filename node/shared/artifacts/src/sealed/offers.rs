@@ -2,6 +2,7 @@
 
 use super::sealing::{SealedCopy, UNSTATED};
 use crate::bundles::Bundle;
+use crate::protocol::{ALIASES_FOLLOW, NAMING_LIST_FOLLOWS};
 use crate::store::ArtifactStore;
 use adapter_contract::sync::lock;
 use bytes::Bytes;
@@ -43,13 +44,14 @@ impl OfferedFile {
         }
     }
 
-    /// What a list name covers. Blocking.
-    pub fn naming_list(&self) -> io::Result<Vec<u8>> {
-        let list = match self {
-            Self::Part { copy, file } => copy.files[*file].list.clone(),
-            Self::Bundle(bundle) => bundle.list()?,
-        };
-        Ok([&UNSTATED.0[..], list.as_bytes()].concat())
+    /// The code that announces its list, and the list. Blocking.
+    pub fn encoded_list(&self) -> io::Result<(u8, Vec<u8>)> {
+        Ok(match self {
+            Self::Part { copy, file } => {
+                (NAMING_LIST_FOLLOWS, [&UNSTATED.0[..], copy.files[*file].list.as_bytes()].concat())
+            }
+            Self::Bundle(bundle) => (ALIASES_FOLLOW, bundle.aliases()?.as_bytes().to_vec()),
+        })
     }
 
     pub fn into_source(self) -> Source {

@@ -85,8 +85,13 @@ impl ChunkCipher {
 
 /// Cuts `bytes` into as few chunks as possible, of about equal length.
 pub(crate) fn cut(bytes: &[u8]) -> impl Iterator<Item = Chunk> {
-    let count = bytes.len().div_ceil(CHUNK_BYTES_MAX).max(1);
-    bytes.chunks(bytes.len().div_ceil(count).max(1)).map(Chunk::of)
+    bytes.chunks(cut_bytes(bytes.len())).map(Chunk::of)
+}
+
+/// The length of the chunks into which [`cut`] divides this many bytes. The last may be shorter.
+pub(crate) fn cut_bytes(length: usize) -> usize {
+    let count = length.div_ceil(CHUNK_BYTES_MAX).max(1);
+    length.div_ceil(count).max(1)
 }
 
 impl SealedFile {

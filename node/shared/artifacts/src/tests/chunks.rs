@@ -25,7 +25,7 @@ impl Members {
         Self { servers: stores.iter().map(|(member, store)| (*member, server(store))).collect(), ..Self::default() }
     }
 
-    fn limiting(self, member: MemberId, bytes: usize) -> Self {
+    pub fn limiting(self, member: MemberId, bytes: usize) -> Self {
         self.budgets.lock().unwrap().insert(member, bytes);
         self
     }
