@@ -1,11 +1,12 @@
-//! What the members that never run a task can find of it, through adoption, a replaced custodian and a purge.
+//! What the members that never run a task can find of it, through adoption, a replaced custodian, a restore and a purge.
 
 use crate::durability::custody::{is_adopted, release, with_key};
 use consensus_core::negotiation::TaskRecord;
 use consensus_core::privacy::Privacy;
 use consensus_store::{RecordBatch, Records};
 use cpi::ids::TaskId;
-use e2e::ring::{Ring, RingOptions, causeway, files_below, holds, output, shell_task, submit, timers};
+use data_encoding::BASE64;
+use e2e::ring::{Ring, RingOptions, binary, causeway, files_below, holds, output, shell_task, submit, timers};
 use futures::TryStreamExt as _;
 use node_storage::{Table, tables};
 use serde_json::{Value, json};
@@ -67,6 +68,15 @@ fn digests_in(bytes: &[u8]) -> Vec<String> {
         .collect()
 }
 
+/// Whether the log of a prying node has `text`, also in the forms that bytes take in JSON messages.
+fn has_received(log: &Path, text: &str) -> bool {
+    let in_base64 = (0..3).map(|skipped| BASE64.encode(&text.as_bytes()[skipped..][..6]));
+    let as_numbers = Vec::from_iter(text.bytes().map(|byte| byte.to_string())).join(",");
+
+    let log = String::from_utf8_lossy(&std::fs::read(log).unwrap()).into_owned();
+    in_base64.chain([as_numbers, text.to_owned()]).any(|form| log.contains(&form))
+}
+
 /// The routes and files in which the operator of node `at` finds a marker. `routes` gains those of the files that it meets.
 async fn places_with_markers(ring: &Ring, at: usize, routes: &mut BTreeSet<String>) -> Vec<String> {
     let client = ring.client(at).unwrap();
@@ -84,7 +94,7 @@ async fn places_with_markers(ring: &Ring, at: usize, routes: &mut BTreeSet<Strin
     let is_marked = |file: &Path| !file.ends_with("ballast") && holds(&std::fs::read(file).unwrap_or_default(), MARK);
     let files = files_below(&node.data_dir).into_iter().filter(|file| is_marked(file));
     found.extend(files.map(|file| file.display().to_string()));
-    found.extend(is_marked(&node.log).then(|| node.log.display().to_string()));
+    found.extend(has_received(&node.log, MARK).then(|| node.log.display().to_string()));
     found
 }
 
@@ -98,7 +108,16 @@ async fn only_the_origin_and_the_provider_read_a_task_that_outlives_a_custodian_
     let extra =
         "[negotiation]\ndurability = \"quorum\"\ncustodian_regions = [\"r0\", \"r2\", \"r3\", \"r4\"]\n".to_owned();
     let timers = &[timers::ADOPTION, timers::REPLACEMENT];
-    let mut ring = Ring::start(RingOptions { nodes: 5, extra, timers, ..RingOptions::default() }).await.unwrap();
+
+    let folder = tempfile::tempdir().unwrap();
+    let prying = folder.path().join("causeway-prying");
+    std::os::unix::fs::symlink(binary("causeway").unwrap(), &prying).unwrap();
+    let program = prying.display().to_string().leak();
+    let options = RingOptions { nodes: 5, program, extra, timers, ..RingOptions::default() };
+    let mut ring = Ring::start(options).await.unwrap();
+
+    let backup = ring.folder().join("before.tar").display().to_string();
+    user(&ring, &["backup", &backup]);
 
     let provider = ring.nodes[PROVIDER].data_dir.clone();
     let pool = |verb| assert!(causeway(&provider, &["pool", verb, "main"]).unwrap().status.success());
@@ -171,6 +190,16 @@ async fn only_the_origin_and_the_provider_read_a_task_that_outlives_a_custodian_
         format!("{MARK}-output\n")
     );
 
+    // Its backup is older than the task and its project.
+    ring.nodes[0].kill().unwrap();
+    std::fs::remove_dir_all(&ring.nodes[0].data_dir).unwrap();
+    user(&ring, &["restore", &backup, "--config", ring.nodes[0].config.to_str().unwrap()]);
+    ring.nodes[0].start().unwrap();
+    ring.ready(0).await.unwrap();
+    ring.wait_for(0, &path, |task| task["state"] == "succeeded" && task["name"] == format!("{MARK}-name")).await;
+    ring.wait_for(0, "/v1/restore", |report| report["finished"] == true).await;
+
+    assert!(has_received(&ring.nodes[newcomer].log, "max_runtime"), "the search finds the outline");
     places_with_markers(&ring, 0, &mut routes).await;
     for at in 2..5 {
         assert_eq!(places_with_markers(&ring, at, &mut routes).await, Vec::<String>::new(), "r{at}");

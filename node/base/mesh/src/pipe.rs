@@ -125,6 +125,7 @@ impl<'a, R: futures::AsyncRead + Unpin> FrameReader<'a, R> {
                 tokio::task::coop::consume_budget().await;
                 add(&self.stats.frames_in, 1);
                 add(&self.stats.bytes_in, frame.payload.len() as u64);
+                crate::testing::note_received(&frame.payload);
                 return Ok(frame);
             }
             self.buffer.reserve(self.read_bytes);

@@ -390,6 +390,7 @@ impl SwarmTask {
                 }
             }
             MembersEvent::Gossip(gossipsub::Event::Message { propagation_source, message_id, message }) => {
+                crate::testing::note_received(&message.data);
                 let judged = InboundGossip {
                     id: message_id,
                     source: propagation_source,

@@ -1,4 +1,4 @@
-//! Entry points for the fuzz targets and for regions that are simulated in one process.
+//! Entry points for the fuzz targets, for regions that are simulated in one process, and for tests of what a node receives.
 
 /// For the fuzz targets.
 pub mod fuzzing {
@@ -9,8 +9,21 @@ use crate::class::Channel;
 use crate::{MeshError, MeshHandle, StreamClass};
 use bytes::Bytes;
 use cpi::ids::MemberId;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+static RECORDER: OnceLock<fn(&[u8])> = OnceLock::new();
+
+/// Passes the payload of every frame and gossip message that this process receives to `record`.
+pub fn record_received(record: fn(&[u8])) {
+    let _ = RECORDER.set(record);
+}
+
+pub(crate) fn note_received(payload: &[u8]) {
+    if let Some(record) = RECORDER.get() {
+        record(payload);
+    }
+}
 
 /// Decides where one mesh's frames and requests go. Gossip and bulk streams are not simulated.
 pub trait SimulatedLinks: Send + Sync {
