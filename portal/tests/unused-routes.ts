@@ -32,6 +32,8 @@ export const CLI_ONLY = {
   'disputes about identifiers': ['identifier-disputes', 'identifier-dispute-events'],
   'polling an operation again': ['operations/{id}/look'],
   "the cache's size": ['PUT dataset-cache', 'dataset-cache/guests/{region}'],
+  "returning a lost region's datasets": ['dataset-cache/guests/{region}/hand-over', 'datasets:recover'],
+  'sharing datasets': ['datasets/{dataset}/shares/{region}/{project}', 'dataset-offers', 'dataset-offers:accept'],
   'the storage engine': ['storage/claim', 'storage/empty', 'storage/verify'],
   'hosted volumes and their quotas': [
     'hosted-volumes',

@@ -17,6 +17,7 @@ class Reason(Enum):
     ENDS_NODE = "ends or replaces the node that a backup is of, or votes to replace the registry"
     STANDBY = "concerns a pair of nodes, which no backup has: a restored node has no standby and no token for one"
     RELEASE = "needs an earlier restore; the trial without the escrow calls it"
+    SUCCESSION = "needs a member that was lost without a backup, and is repeated after a restore"
     NEEDS_PLATFORM = "needs a real platform, and stores a plugin's registration, as `POST /adapters` does"
 
 
@@ -102,6 +103,7 @@ EXEMPT: dict[Reason, list[str]] = {
     ],
     Reason.STANDBY: ["DELETE /standby", "POST /standby:invite"],
     Reason.RELEASE: ["DELETE /restore/holds/{project}"],
+    Reason.SUCCESSION: ["POST /dataset-cache/guests/{region}/hand-over", "POST /datasets:recover"],
     Reason.NEEDS_PLATFORM: ["POST /adapters/{adapter}/addition"],
 }
 

@@ -45,6 +45,8 @@ pub enum StatementKind {
     Vote,
     /// One region's record of where a task has been.
     Residency,
+    /// A region's permission for another region's project to read a dataset.
+    DatasetGrant,
 }
 
 /// Which federation a statement belongs to, and in which of its epochs.

@@ -326,6 +326,7 @@ impl Placement {
         frames.report_held(Arc::new(move |_: MemberId, digest: &ContentDigest| cached.contains(digest)));
         let prune = |models: Arc<Models>| async move { models.prune().await };
         background::every("model_snapshots", Duration::from_secs(86_400), stop, Arc::clone(&models), prune);
+        let data_dir = config.data.dir.clone();
         let datasets = Datasets::open(DatasetParts {
             backends: backends.clone(),
             records: parts.records.clone(),
@@ -337,6 +338,9 @@ impl Placement {
             runs: table.clone(),
             data_dir: config.data.dir.clone(),
             custodian_regions: config.negotiation.custodian_regions.clone(),
+            federation: parts.federation,
+            signing_key: Arc::clone(&parts.signing_key),
+            has_backup_elsewhere: Arc::new(move || node_backup::LastBackup::is_elsewhere(&data_dir)),
             stop: stop.clone(),
         });
         backends.add_folder_source(datasets.clone());

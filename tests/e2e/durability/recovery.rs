@@ -180,3 +180,56 @@ async fn a_snapshot_is_restored_into_a_stopped_node_with_and_without_live_peers(
     ring.ready(0).await.expect("goes on");
     commit(&ring, 0, &since).await.expect("its owner registers again what the snapshot lacked");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_region_without_a_backup_gets_its_datasets_back_once_two_others_hand_them_over() {
+    const LOST: usize = 2;
+    let mut ring = Ring::start(RingOptions::default()).await.expect("starts");
+    voters(&ring, 0, 3).await.expect("all vote");
+    let data_dirs: Vec<_> = ring.nodes.iter().map(|node| node.data_dir.clone()).collect();
+    let at = |node: usize, line: &str| run(&data_dirs[node], &Vec::from_iter(line.split(' ')));
+
+    let file = ring.folder().join("weights");
+    let mut keeper = 0;
+    for (number, content) in [(1, "first"), (2, "second"), (3, "third")] {
+        std::fs::write(&file, content).unwrap();
+        assert_eq!(at(LOST, &format!("data put model {}", file.display())).0, 0);
+
+        let version = ring.wait_for(LOST, &format!("/v1/datasets/model@{number}"), has("/state", "stored")).await;
+        keeper = usize::from(version["encrypted_in"] == json!(["r1"]));
+    }
+    assert_eq!(at(LOST, "data delete model@1 --yes").0, 0);
+    ring.wait_for(keeper, "/v1/dataset-cache", |cache| items(cache).len() == 2).await;
+
+    let (exit, refusal) = at(keeper, "data hand-over r2 --yes");
+    assert!(exit != 0 && refusal.to_string().contains("no expelled member"), "{refusal}");
+    let theft = json!({ "former_member": "m3" });
+    let path = format!("/v1/dataset-cache/guests/r{}/hand-over", 1 - keeper);
+    let refusal = ring.client(keeper).unwrap().post(&path, theft).await.unwrap_err();
+    assert!(refusal.to_string().contains("still a member"), "{refusal}");
+
+    lose(&mut ring, LOST);
+    for node in 0..2 {
+        at(node, "member expel r2 --yes");
+    }
+    for node in 0..2 {
+        ring.wait_for(node, "/v1/members/m3", has("/state", "expelled")).await;
+    }
+    ring.join(LOST, 0).await.expect("joins as a new member");
+    ring.all_see_all().await.expect("connected");
+    assert_eq!(at(LOST, "data recover"), (0, json!({ "items": [], "without_key": [], "unreachable": [] })));
+
+    assert_eq!(at(keeper, "data hand-over r2 --yes").1["copies"], 2);
+    let (exit, found) = at(LOST, "data recover");
+    assert_eq!((exit, &found["items"], &found["without_key"][0]["copies"]), (1, &json!([]), &json!(2)), "{found}");
+
+    assert_eq!(at(1 - keeper, "data hand-over r2 --yes").1["keys_for"], json!([format!("r{keeper}")]));
+    let (exit, found) = at(LOST, "data recover");
+    let references: Vec<_> = items(&found).iter().map(|item| item["reference"].clone()).collect();
+    assert_eq!((exit, json!(references)), (0, json!(["model@2", "model@3"])), "{found}");
+
+    let folder = ring.folder().join("back");
+    let (exit, printed) = at(LOST, &format!("data get model {} --project _restored", folder.display()));
+    assert_eq!(exit, 0, "{printed}");
+    assert_eq!(std::fs::read_to_string(folder.join("weights")).unwrap(), "third");
+}

@@ -226,3 +226,42 @@ async fn a_worker_keeps_a_dataset_across_its_restart() {
     expect(&ring, "a:ready:0", 1).await;
     assert_eq!(run(&ring, &reader("second", "words", READ, &[])).await, first);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_project_reads_what_another_region_shares_until_that_is_revoked() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let owner = |line: &str| {
+        let done = e2e::ring::causeway(&ring.nodes[1].data_dir, &Vec::from_iter(line.split(' '))).unwrap();
+        assert!(done.status.success(), "{line}: {}", String::from_utf8_lossy(&done.stderr));
+        String::from_utf8(done.stdout).unwrap()
+    };
+    for text in ["one", "two"] {
+        folder(&ring, "words", text);
+        owner(&format!("data put words {} --copies 1", ring.folder().join("words").display()));
+    }
+
+    refused(&ring, "data accept r1/default/words", "offer of r1/default/words");
+    owner("data share words --with r0/default --for 1h");
+    assert_eq!(ok(&ring, "data accept -o name"), "r1/default/words@2\n");
+    assert_eq!(ok(&ring, "data accept r1/default/words@2 -o name"), "words@2\n");
+
+    assert_eq!(run(&ring, &reader("shared", "words", "cat in/text > out", &["r0"])).await, "two");
+    ok(&ring, "data get words saved");
+    assert_eq!(std::fs::read_to_string(ring.folder().join("saved/text")).unwrap(), "two");
+    assert_eq!(ok(&ring, "get data:words/text -"), "two");
+    refused(&ring, "get data:words/deep -", "is for one file");
+    refused(&ring, "data share words --with r1/other", "belongs to another region's project");
+
+    let shares: Value = serde_json::from_str(&owner("data share words -o json")).unwrap();
+    let share = &shares["items"][0];
+    assert!(share["sent_to"] == json!(["r0"]) && share["users"].as_array().unwrap().len() == 1, "{share}");
+
+    assert!(owner("data share words --revoke r0/default").contains("ended"));
+    ring.wait_for(0, "/v1/datasets/words", has("/state", "unshared")).await;
+    await_cache(&ring, 0, &[]).await;
+    refused(&ring, "data get words again", "no longer shared");
+
+    let late = reader("late", "words", "cat in/text > out", &["r0"]);
+    let refusal = submit(&ring.client(0).unwrap(), &late, "late").await.unwrap_err().to_string();
+    assert!(refusal.contains("no longer shared"), "{refusal}");
+}

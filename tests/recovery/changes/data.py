@@ -111,6 +111,29 @@ def declassify_dataset(s: Scene) -> Steps:
     s.project.post(f"{dataset}/declassify", reason="reviewed")
 
 
+SHARE = "/datasets/{dataset}/shares/{region}/{project}"
+
+
+@change(f"PUT {SHARE}", f"DELETE {SHARE}")
+def share_and_revoke_dataset(s: Scene) -> Steps:
+    dataset = new_dataset(s, HOME, "--copies", 1)
+    project = s.project
+    states = unless_missing(lambda: [share["state"] for share in project.get(dataset).get("shares", [])])
+
+    yield states
+    project.put(f"{dataset}/shares/{PARTNER}/default", duration_s=86_400)
+    yield states
+    project.delete(f"{dataset}/shares/{PARTNER}/default")
+
+
+@change("POST /dataset-offers:accept")
+def accept_dataset(s: Scene) -> Steps:
+    dataset = new_dataset(s, PARTNER, "--copies", 1)
+    s.partner.put(f"{dataset}/shares/{HOME}/{s.project.project}", duration_s=86_400)
+    yield s.project.reading(dataset, "version", "shared_from")
+    s.project.post("/dataset-offers:accept", source=f"{PARTNER}/default/{s.name}")
+
+
 @change("PUT /dataset-cache")
 def resize_cache(s: Scene) -> Steps:
     yield s.home.reading("/dataset-cache", "settings")

@@ -1,5 +1,6 @@
 //! Request and response types of `/v1/datasets` and `/v1/dataset-cache`. Build them from `default()`.
 
+use crate::dataset_shares::{DatasetOfferView, ShareView};
 use crate::spending::CostEstimate;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -45,7 +46,8 @@ pub struct DatasetView {
     /// Those among them that have only an encrypted copy, which they cannot read and runs do not use.
     #[serde(default)]
     pub encrypted_in: Vec<String>,
-    /// `stored`; `one_copy` if a second copy is lost or not made yet; or `lost` if no region has a whole one.
+    /// `stored`; `one_copy` if a second copy is lost or not made yet; `lost` if no region has a whole one; or
+    /// `unshared` if another region's project has stopped sharing it.
     #[serde(default)]
     pub state: String,
     /// Why its state is `one_copy`.
@@ -70,6 +72,12 @@ pub struct DatasetView {
     /// What other regions charge for their copies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub charges: Vec<DatasetChargeView>,
+    /// The projects of other regions that it is or was shared with.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shares: Vec<ShareView>,
+    /// Set if it belongs to another region's project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_from: Option<DatasetOfferView>,
     /// The task whose output it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
@@ -103,6 +111,8 @@ pub enum OneCopyCause {
     Budget,
     /// Its owner has not confirmed its price.
     Unconfirmed,
+    /// It exists, but is encrypted, and neither a third region nor a backup has its key.
+    NoKey,
 }
 
 /// What the automatic copies of a version cost. Chunks that a region stores for another version of the project are not
@@ -257,4 +267,54 @@ pub struct HeldDatasetView {
     pub runs: u64,
     /// When it was last used or, if it is stored, when it arrived. RFC 3339 UTC.
     pub used_at: String,
+}
+
+/// Names the member whose datasets a region has succeeded to.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HandOver {
+    /// The id of the expelled member, such as `m3`.
+    pub former_member: String,
+}
+
+/// What a region has handed over.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct HandOverView {
+    /// The number of stored versions.
+    pub copies: u64,
+    /// Their size.
+    pub size_bytes: u64,
+    /// The regions whose encrypted copies its keys open.
+    pub keys_for: Vec<String>,
+}
+
+/// What the other regions store for this one, beyond its catalogue.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct DatasetRecoveryView {
+    /// The versions that this request has added to the project `_restored`.
+    pub items: Vec<RecoveredDataset>,
+    /// The encrypted copies whose key no region has handed over.
+    pub without_key: Vec<KeylessCopies>,
+    /// The regions that have not listed their copies.
+    pub unreachable: Vec<String>,
+}
+
+/// A version in the project `_restored`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct RecoveredDataset {
+    /// `NAME@VERSION`.
+    pub reference: String,
+    /// The project that it was in, if its copy is encrypted.
+    pub former_project: Option<String>,
+    /// Its `NAME@VERSION` there, if it had one.
+    pub former_reference: Option<String>,
+}
+
+/// Encrypted copies that cannot be opened yet.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct KeylessCopies {
+    /// The region that stores them.
+    pub region: String,
+    /// Their number.
+    pub copies: u64,
 }

@@ -17,6 +17,7 @@ pub mod clock;
 pub mod codec;
 pub mod collection;
 pub mod credit;
+pub mod dataset_shares;
 pub mod datasets;
 pub mod dictionary;
 pub mod dictionary_changes;

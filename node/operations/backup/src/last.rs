@@ -77,6 +77,11 @@ impl LastBackup {
         self.view.file.iter().chain(&self.shared_folder).any(|path| matches!(std::fs::exists(path), Ok(false)))
     }
 
+    /// Whether there is a backup, and the newest was not written to the disk of `data_dir`. Blocking.
+    pub fn is_elsewhere(data_dir: &Path) -> bool {
+        Self::load(data_dir).is_some_and(|last| !last.view.is_on_data_disk)
+    }
+
     /// An unreadable note counts as none, which asks for a new backup.
     pub(crate) fn load(data_dir: &Path) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(data_dir.join(FILE)).ok()?).ok()

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 
 const LABEL_CHARS_MAX: usize = 100;
-const NOTE_BYTES_MAX: usize = 1400;
+const NOTE_BYTES_MAX: usize = 1600;
 
 /// A copy on its way here.
 pub(crate) struct Fetching {

@@ -41,7 +41,7 @@ pub fn backed_up_datasets(records: &Records, store: &ArtifactStore, me: MemberId
     }
 
     for ((home, _), copy) in COPIES.rows(records).flatten() {
-        if home != me && copy.is_complete {
+        if home != me && copy.is_complete && copy.lent_from.is_none() {
             datasets.push(BackedUpDataset {
                 project: None,
                 pin: Some(copy.pin),

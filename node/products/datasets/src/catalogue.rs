@@ -140,7 +140,10 @@ impl Datasets {
         let facts = |it: &Version| {
             (it.content, it.site_folder.clone(), it.pools.clone(), it.residency.clone(), it.classifications.clone())
         };
-        let same = self.versions(project, dataset)?.pop().filter(|(_, latest)| facts(latest) == facts(&new));
+        let same = self
+            .versions(project, dataset)?
+            .pop()
+            .filter(|(_, latest)| latest.loan.is_none() && facts(latest) == facts(&new));
         if same.is_none() && VERSIONS.rows(self.records()).within(project).count() >= VERSIONS_MAX {
             let detail =
                 format!("project {project} already has {VERSIONS_MAX} versions of datasets, which is the limit");
@@ -180,7 +183,7 @@ impl Datasets {
         let Some(content) = new.content else { return Ok(()) };
         for (key, mut version) in self.versions(project, dataset)? {
             let is_lost_twin = version.id != new.id && version.content == new.content && version.stored_in.is_empty();
-            if !is_lost_twin || self.check_admits("", &version, self.me).is_err() {
+            if !is_lost_twin || version.loan.is_some() || self.check_admits("", &version, self.me).is_err() {
                 continue;
             }
 
@@ -214,6 +217,7 @@ impl Datasets {
             VERSIONS.delete(&mut batch, key);
             ORDERS.delete_within(&mut batch, &version.id);
             OUTPUTS_BY_FILE.delete(&mut batch, &version.id);
+            Self::forget_loan(&mut batch, version);
             lock(&self.obstacles).remove(&version.id);
             for member in version.regions().into_iter().chain([self.me]) {
                 let Some(content) = version.content_for(member) else { continue };
@@ -225,6 +229,13 @@ impl Datasets {
         }
         self.records().commit(batch).await.map_err(failed)?;
         drop(guard);
+
+        let shares = versions.iter().flat_map(|(_, version)| &version.shares);
+        let lent: Vec<_> = shares.filter_map(|share| Some((share.reader, share.copy?))).collect();
+        for (reader, id) in lent {
+            self.drop_lent(reader, id, is_purge).await?;
+        }
+
         self.send_drops(Some(self.me)).await?;
         Ok(versions)
     }
@@ -250,6 +261,13 @@ impl Datasets {
             error.hint("Read it in a task, which runs where the folder is.")
         };
         version.content.ok_or_else(never)?;
+        self.check_loan(key, version)?;
+        if version.loan.is_some() && member != self.me {
+            return Err(conflict(format!(
+                "{} belongs to another region's project, and gets no copies",
+                reference(key)
+            )));
+        }
         self.check_admits(&reference(key), version, member)?;
         if member != self.me {
             self.policy(&project)?.check_storage(member)?;
@@ -402,6 +420,9 @@ impl Datasets {
         };
         let project = Owner::parse(&task.record.principal).project;
         let Some((key, version)) = self.versions(project, &dataset)?.pop() else { return refused("it was deleted") };
+        if let Err(reason) = self.check_loan(&key, &version) {
+            return refused(&reason.detail);
+        }
         if let Err(error) = self.check_admits("it", &version, from) {
             return refused(&error.detail);
         }
@@ -470,14 +491,23 @@ impl Datasets {
         view.up_to = version.cost_limit().filter(|_| view.copies > 1).map(<[_]>::to_vec);
         view.copied_bytes = version.copied_bytes;
         view.state = match stored.len() {
+            _ if version.loan.as_ref().is_some_and(|loan| loan.is_ended) => "unshared",
             0 => "lost",
             1 if view.copies > 1 || !view.lost_in.is_empty() => {
                 view.one_copy = Some(self.why_one_copy(key, version, &orders));
                 "one_copy"
             }
-            _ => "stored",
+            _ => {
+                view.one_copy = self.keyless_copies(version);
+                if view.one_copy.is_some() { "one_copy" } else { "stored" }
+            }
         }
         .to_owned();
+        view.shares = version.shares.iter().map(|share| self.share_view(key, share)).collect::<Result<_, _>>()?;
+        view.shared_from = version.loan.as_ref().map(|loan| node_api::dataset_shares::DatasetOfferView {
+            grant: Some(loan.signed.clone()),
+            ..self.offer_view(&loan.grant)
+        });
         view.task = version.task.map(|task| task.to_string());
         (view.created_at, view.created_by) = (rfc3339(Timestamp(version.created_ms)), version.created_by.clone());
         for ((id, member), order) in orders {
@@ -522,7 +552,10 @@ impl Datasets {
 #[async_trait]
 impl DatasetCatalogue for Datasets {
     async fn resolve(&self, project: &str, dataset: &DatasetRef) -> Result<Option<(u32, PinnedDataset)>, Reason> {
-        let Some(((_, (_, number)), version)) = self.find(project, dataset).await? else { return Ok(None) };
+        let Some((key, version)) = self.find(project, dataset).await? else { return Ok(None) };
+        self.check_loan(&key, &version)?;
+
+        let (_, (_, number)) = key;
         let (me, content) = (self.me, version.content);
         if let Some(Content { digest, .. }) = content {
             let is_remote = !version.stored_in.contains(&me) && !self.holds(me, &digest);
@@ -535,6 +568,13 @@ impl DatasetCatalogue for Datasets {
         (pinned.residency, pinned.classifications) = (version.residency, version.classifications);
         pinned.pools = version.pools;
         Ok(Some((number, pinned)))
+    }
+
+    async fn confirm_reader(&self, owner: Owner<'_>, dataset: &DatasetRef, until_ms: u64) -> Result<(), Reason> {
+        match self.versions(owner.project, dataset)?.pop() {
+            Some(entry) => self.confirm_read(&entry, owner.user, until_ms).await,
+            None => Ok(()),
+        }
     }
 
     async fn settle_outputs(&self) -> Result<(), Reason> {

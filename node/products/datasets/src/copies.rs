@@ -143,7 +143,7 @@ impl Datasets {
         let mut used = 0_u64;
         for row in COPIES.rows(self.records()) {
             let ((home, _), copy) = row.map_err(failed)?;
-            if home != self.me {
+            if home != self.me && copy.lent_from.is_none() {
                 used = used.saturating_add(copy.added_bytes.unwrap_or(copy.content.size_bytes));
             }
         }
@@ -189,6 +189,10 @@ impl Datasets {
     /// Pins a copy under the reader's ticket. The pin expires like that of an ended task.
     pub(crate) async fn grant(&self, home: MemberId, grant: Grant) -> Result<bool, Reason> {
         let Grant { id, reader, .. } = grant;
+        if !self.admit_to_lent(home, &grant).await? {
+            return Ok(false);
+        }
+
         let _lock = self.copies_lock.lock().await;
         let Some(copy) = self.admit_reader(home, &grant).await? else { return Ok(false) };
 

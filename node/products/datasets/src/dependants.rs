@@ -39,6 +39,12 @@ fn read_objects(records: &Records, members: &KnownMembers, me: MemberId) -> Resu
         object.alias = Some(name.clone());
         object.uses_any(version.pools.iter().map(|pool| Kind::Pool.named(pool)).collect(), Effect::Ends);
 
+        // A borrowed version ends with its share, and is never moved.
+        if version.loan.is_some() {
+            objects.push(object);
+            continue;
+        }
+
         let remote: Vec<_> = version.stored_in.iter().filter(|member| **member != me).map(region).collect();
         if !remote.is_empty() {
             object.uses(region(&me), Effect::Evacuates);
@@ -56,9 +62,9 @@ fn read_objects(records: &Records, members: &KnownMembers, me: MemberId) -> Resu
         objects.extend(written.outputs.iter().map(|(_, name)| Object::owned(Kind::Dataset, owner, name)));
     }
 
-    for key in COPIES.rows(records).keys() {
-        let (home, id) = key?;
-        if home != me && members.load().contains_key(&home) {
+    for row in COPIES.rows(records) {
+        let ((home, id), copy) = row?;
+        if home != me && copy.lent_from.is_none() && members.load().contains_key(&home) {
             let mut object = Object::guest(Kind::Dataset, members.region(home), id);
             object.uses(region(&me), Effect::Evacuates);
             objects.push(object);

@@ -66,16 +66,16 @@ pub(crate) fn unpriced() -> OneCopyView {
 }
 
 impl Datasets {
+    /// Whether `member` is active, and among this region's `custodian_regions`.
+    pub(crate) fn is_trusted(&self, member: MemberId) -> bool {
+        let trusted = &self.parts.custodian_regions;
+        let members = self.parts.members.load();
+        members.get(&member).is_some_and(|it| it.active && (trusted.is_empty() || trusted.contains(&it.place.region)))
+    }
+
     /// Whether `member` may get a copy of `version` that nobody has asked for.
     pub(crate) fn is_destination(&self, policy: &Policy, version: &Version, member: MemberId) -> bool {
-        let trusted = &self.parts.custodian_regions;
-        let is_listed = self
-            .parts
-            .members
-            .load()
-            .get(&member)
-            .is_some_and(|known| known.active && (trusted.is_empty() || trusted.contains(&known.place.region)));
-
+        let is_listed = self.is_trusted(member);
         let is_allowed =
             member == self.me || (is_listed && policy.allows_custodian(member) && !policy.is_on_hold(member));
         is_allowed && self.check_admits("", version, member).is_ok()
@@ -189,6 +189,21 @@ impl Datasets {
             "the other regions that may store it have given up their copies"
         };
         one_copy(OneCopyCause::NoRegion, detail)
+    }
+
+    /// Set if the keys of encrypted copies leave a version with fewer than two copies that count.
+    pub(crate) fn keyless_copies(&self, version: &Version) -> Option<OneCopyView> {
+        let stored = version.stored_in.iter().copied().filter(|member| !self.has_left(*member));
+        let (counted, keyless): (Vec<_>, Vec<_>) = stored.partition(|member| self.outlives_home(version, *member));
+        let keeper = keyless.first().filter(|_| counted.len() < 2)?;
+
+        let detail = format!(
+            "only {} has the key of the encrypted copy in {}, since no third region holds it; \
+            its operator must make a backup on another machine",
+            self.region(self.me),
+            self.region(*keeper)
+        );
+        Some(one_copy(OneCopyCause::NoKey, detail))
     }
 
     /// Why only one region stores a version that has these `orders`.

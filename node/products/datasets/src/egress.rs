@@ -97,7 +97,9 @@ impl Datasets {
 
         for copy in COPIES.rows(self.records()).within(&home).values() {
             let copy = copy.map_err(failed)?;
-            let has_left = copy.egress.is_none() && copy.readers.iter().any(|reader| *reader != self.me);
+            let has_left = copy.egress.is_none()
+                && copy.lent_from.is_none()
+                && copy.readers.iter().any(|reader| *reader != self.me);
             if has_left && copy.content == content {
                 return Ok(None);
             }
@@ -263,7 +265,11 @@ impl Datasets {
 
             period.size_bytes = period.size_bytes.saturating_sub(period.sent_bytes.take().unwrap_or(0));
             period.number = period.number.saturating_add(1);
-            copy.egress = (!is_final && period.size_bytes > 0).then_some(period);
+            copy.egress = match copy.lent_from {
+                // Its owner has not asked for any transfer, so the reader pays for each.
+                Some(_) => Some(RentalPeriod { size_bytes: copy.content.size_bytes, ..period }),
+                None => (!is_final && period.size_bytes > 0).then_some(period),
+            };
             COPIES.store(self.records(), &key, &copy).await.map_err(failed)?;
         }
 

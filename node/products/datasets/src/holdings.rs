@@ -5,7 +5,7 @@
 
 use crate::catalogue::{Entry, reference};
 use crate::protocol::cache_key;
-use crate::rows::{Content, PURGES, REMOVALS, Removal, RemovalState, VERSIONS, VersionKey};
+use crate::rows::{Content, REMOVALS, Removal, RemovalState, VERSIONS, VersionKey};
 use crate::{Datasets, failed};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
@@ -66,8 +66,7 @@ impl Datasets {
             this.drop_late(from, id, content, age_ms, true).await.map_err(|reason| reason.detail)
         });
         mesh.serve(IS_PURGED, self.clone(), |this, from, digest| async move {
-            let is_pending = PURGES.contains(this.records(), &cache_key(from, &digest));
-            is_pending.map(|is_pending| !is_pending).map_err(|error| error.to_string())
+            this.is_purging(&cache_key(from, &digest)).map(|is_pending| !is_pending).map_err(|reason| reason.detail)
         });
     }
 

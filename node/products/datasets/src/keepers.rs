@@ -5,8 +5,8 @@
 //! region with a readable copy encrypts it (`sealing`), and only the home opens it. So a run never reads a keeper's copy,
 //! and waits while the home restores the last one.
 //!
-//! Keys follow from the home's `keys/artifacts.key`. The keeper also stores a *note* under that key, from which a home
-//! whose backup is older than the copy learns all that it needs to open it.
+//! Keys follow from the home's `keys/artifacts.key`. The keeper also stores an encrypted *note*, from which a home whose
+//! backup is older than the copy learns all that it needs to open it. For a home without a backup, see `trustees`.
 
 use crate::catalogue::Entry;
 use crate::egress::Cover;
@@ -16,17 +16,24 @@ use crate::{Datasets, failed};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use data_encoding::BASE64;
+use node_artifacts::SealKey;
 use serde::{Deserialize, Serialize};
-
-const NOTES: &str = "notes of datasets";
 
 /// What a keeper stores for the home, encrypted.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Note {
     id: TaskId,
-    pub name: String,
+    pub dataset: VersionKey,
     pub content: Content,
     pub copy: EncryptedCopy,
+}
+
+impl Note {
+    /// `None` unless `text` is a note for the version `id` under `key`.
+    pub fn open(text: &str, id: TaskId, key: &SealKey) -> Option<Self> {
+        let note = key.decrypt(BASE64.decode(text.as_bytes()).ok()?).ok()?;
+        serde_json::from_slice(&note).ok().filter(|note: &Self| note.id == id)
+    }
 }
 
 impl Version {
@@ -83,20 +90,17 @@ impl Version {
 }
 
 impl Datasets {
-    /// What the keeper of `copy` is sent in place of the dataset's name.
-    pub(crate) fn encryption_of(&self, (key, version): &Entry, content: Content, copy: EncryptedCopy) -> Encryption {
-        let note = Note { id: version.id, name: key.1.0.clone(), content, copy };
+    /// What `keeper` is sent with `copy`, in place of the dataset's name.
+    pub(crate) fn encryption_of(
+        &self,
+        (key, version): &Entry,
+        keeper: MemberId,
+        content: Content,
+        copy: EncryptedCopy,
+    ) -> Encryption {
+        let note = Note { id: version.id, dataset: key.clone(), content, copy };
         let note = serde_json::to_vec(&note).expect("a note has only plain fields");
-        Encryption {
-            note: BASE64.encode(&self.store().seal_key(NOTES).encrypt(&note)),
-            plain_bytes: content.size_bytes,
-        }
-    }
-
-    /// `None` unless this home wrote the note for the version `id`.
-    pub(crate) fn open_note(&self, id: TaskId, note: &str) -> Option<Note> {
-        let note = self.store().decrypt_own(NOTES, &BASE64.decode(note.as_bytes()).ok()?)?;
-        serde_json::from_slice(&note).ok().filter(|note: &Note| note.id == id)
+        Encryption { note: BASE64.encode(&self.note_key(keeper).encrypt(&note)), plain_bytes: content.size_bytes }
     }
 
     /// Lets `reader` fetch the encrypted copy of other keepers. Returns it with those that have it, and whether another

@@ -12,7 +12,8 @@
 //!
 //! All calls are idempotent, and `upkeep` repeats them from the home's records until they succeed.
 //! `repair` checks that the copies exist, and orders new ones in the `destinations` that their owner's `quote` covers.
-//! Those regions are `keepers`, and get only ciphertext.
+//! Those regions are `keepers`, and get only ciphertext. `trustees` hold what opens that after the loss of the home.
+//! A project of another region reads a version by one of its `shares`.
 
 mod arrivals;
 mod backed_up;
@@ -37,22 +38,27 @@ pub mod routes;
 mod rows;
 mod sealing;
 mod settings;
+mod shares;
 mod sharing;
 mod snapshots;
 mod spending;
 mod staging;
+mod succession;
 #[cfg(test)]
 mod tests;
 mod transfer;
+mod trustees;
 mod upkeep;
 
 pub use backed_up::{BackedUpDataset, backed_up_datasets, pins_of_copied_versions};
 
+use consensus_base::envelope::Federation;
 use consensus_base::shared::Shared;
 use consensus_base::time::Timestamp;
 use consensus_store::Records;
 use cpi::ids::{MemberId, RegionName, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use ed25519_dalek::SigningKey;
 use node_artifacts::projects::ProjectArtifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactStore};
 use node_membership::known::KnownMembers;
@@ -74,6 +80,10 @@ pub struct DatasetParts {
     pub records: Records,
     /// The mesh.
     pub mesh: MeshHandle,
+    /// This node's federation.
+    pub federation: Federation,
+    /// Signs the grants of shared versions.
+    pub signing_key: Arc<SigningKey>,
     /// The current members.
     pub members: KnownMembers,
     /// Has the tasks, and the policy for guests.
@@ -90,6 +100,8 @@ pub struct DatasetParts {
     pub data_dir: PathBuf,
     /// The other regions that may get automatic copies; empty for all.
     pub custodian_regions: Vec<RegionName>,
+    /// Whether the node's newest backup, which has the keys of the encrypted copies, went to another disk. It may block.
+    pub has_backup_elsewhere: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Stops the background work.
     pub stop: CancellationToken,
 }
@@ -106,6 +118,12 @@ pub struct Datasets {
     copies_lock: tokio::sync::Mutex<()>,
     /// Held while outputs are added to the catalogue.
     outputs_lock: tokio::sync::Mutex<()>,
+    /// Held while the trustees of this home change.
+    trusts_lock: tokio::sync::Mutex<()>,
+    /// Held while an offered version is accepted.
+    accepting_lock: tokio::sync::Mutex<()>,
+    /// When a lender last confirmed a read, by version id and user.
+    confirmed_reads: Mutex<BTreeMap<(TaskId, String), tokio::time::Instant>>,
     /// The copies that this region is fetching, by home and version id.
     fetching: Mutex<BTreeMap<(MemberId, TaskId), Arc<arrivals::Fetching>>>,
     /// The last status of the copies that this home has ordered, by version id and region.
@@ -136,6 +154,9 @@ impl Datasets {
             catalogue_lock: Default::default(),
             copies_lock: Default::default(),
             outputs_lock: Default::default(),
+            trusts_lock: Default::default(),
+            accepting_lock: Default::default(),
+            confirmed_reads: Mutex::default(),
             fetching: Mutex::default(),
             ordered: Mutex::default(),
             encrypted_orders: Mutex::default(),
@@ -165,6 +186,8 @@ impl Datasets {
         self.serve_peers();
         self.serve_evacuations();
         self.serve_purges();
+        self.serve_deposits();
+        self.serve_shares();
         self.serve_egress();
         self.start_upkeep();
         self.adopt_orphans();

@@ -90,6 +90,9 @@ impl Datasets {
             }
         };
         lock(&self.ordered).remove(&(id, member));
+        if encrypted.is_some() && failure.is_none() && !self.has_trustee(member) {
+            self.deposit_keys(member).await?;
+        }
         self.record_end(&ordered, encrypted, failure).await?;
 
         // After a failure, another region may take the copy.
@@ -126,7 +129,7 @@ impl Datasets {
             },
             project: (member == self.me).then(|| order.project.clone()),
             access,
-            encryption: encrypted.clone().map(|copy| self.encryption_of(entry, *content, copy)),
+            encryption: encrypted.clone().map(|copy| self.encryption_of(entry, member, *content, copy)),
             hour_micro_max: order.hour_micro_max,
         };
         let status = match self.parts.mesh.call(KEEP, member, &keep).await {

@@ -3,9 +3,10 @@
 //! The outputs of a task still become its datasets. Any other unknown copy may be the only one, so it is adopted.
 
 use crate::catalogue::reference;
+use crate::keepers::Note;
 use crate::outputs::output_id;
 use crate::protocol::CLAIM;
-use crate::rows::{COPIES, DROPS, ORDERS, PURCHASES, VERSIONS, Version, VersionKey, WRITERS};
+use crate::rows::{COPIES, DROPS, NUMBERS, ORDERS, PURCHASES, VERSIONS, Version, VersionKey, WRITERS};
 use crate::{Datasets, failed};
 use consensus_core::negotiation::recovery::UNVERIFIED_OWNER;
 use consensus_core::negotiation::{TaskRecord, read_document};
@@ -14,7 +15,9 @@ use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::task::job::{DatasetRef, JobFeatures};
 use node_api::backups::RESTORED_PROJECT;
+use node_api::datasets::{DatasetRecoveryView, KeylessCopies, RecoveredDataset};
 use node_api::problem::ApiError;
+use node_artifacts::SealKey;
 use node_mesh::Endpoint;
 use node_storage::restore::Restore;
 use node_storage::{Table, restore, tables};
@@ -43,6 +46,19 @@ struct ListedCopy {
     /// The home's note, if the copy is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     note: Option<String>,
+}
+
+/// A listed copy, with its note if it is encrypted.
+struct FoundCopy {
+    listed: ListedCopy,
+    note: Option<Note>,
+}
+
+impl FoundCopy {
+    /// Its name and number, if it has had one.
+    fn dataset(&self) -> Option<DatasetRef> {
+        self.note.as_ref().map_or_else(|| self.listed.label.clone(), |note| reference(&note.dataset)).parse().ok()
+    }
 }
 
 fn names_a_dataset(task: &TaskRecord) -> bool {
@@ -75,7 +91,7 @@ impl Datasets {
         let mut page = Vec::new();
         for row in COPIES.rows(self.records()).within(&home) {
             let ((_, id), copy) = row.map_err(failed)?;
-            if Some(id) > after && copy.is_complete && page.len() < PAGE_COPIES {
+            if Some(id) > after && copy.is_complete && copy.lent_from.is_none() && page.len() < PAGE_COPIES {
                 let note = copy.encryption.map(|encryption| encryption.note);
                 page.push(ListedCopy { id, label: copy.label, unclaimed: copy.unclaimed, note });
             }
@@ -126,7 +142,7 @@ impl Datasets {
         let mut result = Ok(());
         for member in members {
             if member != self.me {
-                result = self.adopt_copies_in(member).await.and(result);
+                result = self.adopt_copies_in(member, &mut DatasetRecoveryView::default()).await.and(result);
             }
         }
 
@@ -134,26 +150,73 @@ impl Datasets {
         Ok(RECONCILED.store(self.records(), &(), &restore.restored_at_ms).await.map_err(failed)?)
     }
 
-    async fn adopt_copies_in(&self, member: MemberId) -> Result<(), Reason> {
-        let mut after = None;
+    /// Adds what it finds to `view`.
+    pub(crate) async fn adopt_copies_in(&self, member: MemberId, view: &mut DatasetRecoveryView) -> Result<(), Reason> {
+        let mut listed: Vec<ListedCopy> = Vec::new();
         for _ in 0..PAGES_MAX {
+            let after = listed.last().map(|last| last.id);
             let page = self.parts.mesh.call(INVENTORY, member, &after).await.map_err(failed)?;
-            let Some(last) = page.last() else { break };
-            after = Some(last.id);
-
-            // The outputs of known tasks get their own names first.
-            if self.settle().await?.iter().any(|written| written.provider == member) {
-                return Err(failed(format!("{} has yet to confirm an output", self.region(member))));
+            if page.is_empty() {
+                break;
             }
-            let _lock = self.outputs_lock.lock().await;
-            let versions = self.keys_by_id()?;
-            for copy in page {
-                if !self.belongs_to_a_task(&copy)? {
-                    self.adopt_copy(member, &copy, &versions).await?;
-                }
+            listed.extend(page);
+        }
+        if listed.is_empty() {
+            return Ok(());
+        }
+
+        // The outputs of known tasks get their own names first.
+        if self.settle().await?.iter().any(|written| written.provider == member) {
+            return Err(failed(format!("{} has yet to confirm an output", self.region(member))));
+        }
+
+        let listed_count = listed.len();
+        let mut copies = self.open_notes(member, listed).await?;
+        if copies.len() < listed_count {
+            let copies = (listed_count - copies.len()) as u64;
+            tracing::error!(%member, copies, "cannot adopt encrypted copies: no member has returned their key");
+            view.without_key.push(KeylessCopies { region: self.region(member), copies });
+        }
+
+        // Versions keep their order.
+        copies.sort_by_cached_key(|copy| copy.dataset().and_then(|dataset| dataset.version));
+
+        let _lock = self.outputs_lock.lock().await;
+        let versions = self.keys_by_id()?;
+        for copy in copies {
+            if !self.belongs_to_a_task(&copy.listed)? {
+                view.items.extend(self.adopt_copy(member, copy, &versions).await?);
             }
         }
         Ok(())
+    }
+
+    /// Leaves out the encrypted copies that neither this node's keys nor those of its trustees open.
+    async fn open_notes(&self, keeper: MemberId, listed: Vec<ListedCopy>) -> Result<Vec<FoundCopy>, Reason> {
+        let mut keys = self.note_keys(keeper)?;
+        let mut withdrawn = self.withdraw_keys(keeper).await;
+
+        let mut copies = Vec::new();
+        for listed in listed {
+            let Some(text) = &listed.note else {
+                copies.push(FoundCopy { listed, note: None });
+                continue;
+            };
+
+            let open = |key: &SealKey| Note::open(text, listed.id, key);
+            if keys.iter().find_map(open).is_none()
+                && let Some(at) = withdrawn.iter().position(|key| open(key).is_some())
+            {
+                let key = withdrawn.swap_remove(at);
+                self.inherit_key(keeper, key.clone()).await?;
+                keys.push(key);
+            }
+
+            if let Some(note) = keys.iter().find_map(open) {
+                copies.push(FoundCopy { listed, note: Some(note) });
+            }
+        }
+        Ok(copies)
     }
 
     /// Whether a task will claim the copy, or is known not to want it.
@@ -164,18 +227,16 @@ impl Datasets {
         Ok(is_whole || WRITERS.contains(self.records(), &task).map_err(failed)?)
     }
 
-    /// Lists the copy under its version, or under a new one.
+    /// Lists the copy under its version, or under a new one, which it returns.
     async fn adopt_copy(
         &self,
         member: MemberId,
-        copy: &ListedCopy,
+        found: FoundCopy,
         versions: &BTreeMap<TaskId, VersionKey>,
-    ) -> Result<(), Reason> {
-        let note = copy.note.as_deref().and_then(|note| self.open_note(copy.id, note));
-        if copy.note.is_some() && note.is_none() {
-            tracing::error!(%member, id = %copy.id, "cannot adopt an encrypted copy: `keys/artifacts.key` lacks its key");
-            return Ok(());
-        }
+    ) -> Result<Option<RecoveredDataset>, Reason> {
+        let dataset = found.dataset();
+        let FoundCopy { listed: copy, note } = found;
+        let project = note.as_ref().map(|note| note.dataset.0.clone());
         let encrypted = note.as_ref().map(|note| note.copy.clone());
 
         // The copy may have been encrypted since the backup, or made readable.
@@ -195,31 +256,31 @@ impl Datasets {
             || (note.is_none() && ORDERS.contains(self.records(), &(copy.id, member)).map_err(failed)?)
             || DROPS.contains(self.records(), &(member, copy.id)).map_err(failed)?;
         if is_known {
-            return Ok(());
+            return Ok(None);
         }
 
         let mut batch = RecordBatch::default();
         let (key, mut version) = match versions.get(&copy.id) {
             Some(key) => match VERSIONS.get(self.records(), key).map_err(failed)? {
                 Some(version) if !version.stored_in.contains(&member) => (key.clone(), version),
-                _ => return Ok(()),
+                _ => return Ok(None),
             },
             None => {
-                let (name, content) = match note {
-                    Some(note) => (note.name, Some(note.content)),
-                    None => (
-                        copy.label.parse::<DatasetRef>().map_or_else(|_| "unnamed".to_owned(), |it| it.name),
-                        self.parts.mesh.call(CLAIM, member, &copy.id).await.map_err(failed)?,
-                    ),
+                let content = match note {
+                    Some(note) => Some(note.content),
+                    None => self.parts.mesh.call(CLAIM, member, &copy.id).await.map_err(failed)?,
                 };
                 if content.is_none() {
-                    return Ok(());
+                    return Ok(None);
                 }
+
+                let name = dataset.as_ref().map_or("unnamed", |dataset| &dataset.name);
+                self.skip_to(RESTORED_PROJECT, name, dataset.as_ref().and_then(|dataset| dataset.version)).await?;
 
                 // Its restrictions are lost, so it goes nowhere else.
                 let residency = [member, self.me].map(|member| format!("@{member}")).into();
                 let version = Version { residency, ..Version::new(copy.id, content, "unknown") };
-                (self.append(&mut batch, RESTORED_PROJECT, &name, &version)?, version)
+                (self.append(&mut batch, RESTORED_PROJECT, name, &version)?, version)
             }
         };
 
@@ -228,7 +289,24 @@ impl Datasets {
         version.set_keeper(member, encrypted);
         VERSIONS.put(&mut batch, &key, &version);
         self.buy(&mut batch, &key, copy.id, member);
-        self.records().commit(batch).await.map_err(failed)
+        self.records().commit(batch).await.map_err(failed)?;
+
+        let was = dataset.map(|dataset| dataset.to_string());
+        let recovered = RecoveredDataset { reference: reference(&key), former_project: project, former_reference: was };
+        Ok((!versions.contains_key(&copy.id)).then_some(recovered))
+    }
+
+    /// Lets the next version of `name` keep the `number` that it has elsewhere, unless that has been used. The caller holds
+    /// the lock of the catalogue.
+    pub(crate) async fn skip_to(&self, project: &str, name: &str, number: Option<u32>) -> Result<(), Reason> {
+        let key = (project.to_owned(), name.to_owned());
+        let last = NUMBERS.get(self.records(), &key).map_err(failed)?.unwrap_or(0);
+
+        // Another region states the number, and must not use up all of them.
+        match number.filter(|number| (last.saturating_add(2)..u32::MAX / 2).contains(number)) {
+            Some(number) => NUMBERS.store(self.records(), &key, &(number - 1)).await.map_err(failed),
+            None => Ok(()),
+        }
     }
 }
 

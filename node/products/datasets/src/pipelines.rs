@@ -56,6 +56,11 @@ impl Datasets {
             return Err(Reason::new(ReasonCode::InvalidTask, why));
         };
 
+        self.check_loan(key, version)?;
+        if let Some(user) = buyer {
+            self.confirm_read(entry, user, 0).await?;
+        }
+
         if version.stored_in.contains(&self.me) {
             return Ok(content.as_folder(&name));
         }
@@ -96,6 +101,15 @@ impl Datasets {
     ) -> Result<Version, ApiError> {
         let mut base_folder = None;
         if let Some(entry) = base {
+            // The new version would keep the files after the share has ended.
+            if entry.1.loan.is_some() {
+                let why = format!(
+                    "{} belongs to another region's project, so nothing can be added to it",
+                    reference(&entry.0)
+                );
+                return Err(ApiError::new(Code::Conflict, why));
+            }
+
             let both = added.restrictions().and(&entry.1.restrictions());
             added.restrict_to(both.map_err(|conflict| ApiError::new(Code::Conflict, conflict.to_string()))?);
             base_folder = Some(self.stored_folder(entry, Some(&added.created_by)).await?);

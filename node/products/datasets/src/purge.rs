@@ -34,9 +34,13 @@ impl Datasets {
         .await
     }
 
+    pub(crate) fn is_purging(&self, key: &ContentDigest) -> Result<bool, Reason> {
+        PURGES.contains(self.records(), key).map_err(failed)
+    }
+
     /// Ends the purge of content that its home has again.
     pub(crate) async fn end_purge(&self, key: &ContentDigest) -> Result<(), Reason> {
-        if PURGES.contains(self.records(), key).map_err(failed)? {
+        if self.is_purging(key)? {
             PURGES.remove(self.records(), key).await.map_err(failed)?;
         }
         Ok(())

@@ -208,7 +208,10 @@ impl DatasetRepair {
             let next_step = "`causeway data show` has the reason, and `causeway data copy` adds a copy.";
             (ONE_COPY, format!("dataset {name} has only one copy"), next_step)
         } else {
-            return None;
+            // One backup mends all of these, so they share one alert.
+            let summary = datasets.keyless_copies(version)?.detail;
+            let next_step = "Run `causeway backup`, or set `backup.dir`.";
+            return Some((ONE_COPY, Fault::new("encrypted copies of datasets", summary, next_step, Vec::new())));
         };
 
         let fault = Fault::new(&format!("{}/{name}", key.0), summary, next_step, Vec::new());
@@ -243,6 +246,10 @@ impl Repairer for DatasetRepair {
 
         let reader = Arc::clone(datasets);
         let entries = spawn_blocking(move || reader.versions_in(member)).await??;
+        if entries.iter().any(|(_, version)| version.encrypted_in(member).is_some()) && !datasets.has_left(member) {
+            datasets.deposit_keys(member).await?;
+        }
+
         for page in entries.chunks(CHECKED_AT_ONCE) {
             let found = datasets.ask_health(member, page).await?;
             // A region that has been away may come back without its disk.

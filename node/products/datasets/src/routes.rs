@@ -3,6 +3,7 @@
 mod appending;
 mod cache;
 mod copies;
+mod shares;
 
 use crate::catalogue::{Entry, reference};
 use crate::rows::{Content, VERSIONS, Version};
@@ -61,9 +62,15 @@ pub fn router() -> OpenApiRouter<AppState> {
         delete_copy => AnyProject(Cancel),
         restrictions => AnyProject(View),
         declassify => AnyProject(View),
+        shares::share => AnyProject(Submit),
+        shares::revoke => AnyProject(Submit),
+        shares::offers => AnyProject(View),
+        shares::accept => AnyProject(Submit),
         cache::cache => Region(Inspect),
         cache::set_cache => Region(Adapters),
         cache::drop_guest => Region(Adapters),
+        cache::hand_over => Region(Backup),
+        cache::recover => Region(Backup),
     ]
 }
 
@@ -93,7 +100,7 @@ impl Datasets {
         self.find(project, &dataset).await?.ok_or_else(|| missing(project, &dataset))
     }
 
-    fn member(&self, region: &str) -> Result<MemberId, ApiError> {
+    pub(crate) fn member(&self, region: &str) -> Result<MemberId, ApiError> {
         let named = self.parts.members.load().keys().copied().find(|member| self.region(*member) == region);
         named.or_else(|| region.parse().ok()).ok_or_else(|| ApiError::not_found(format!("region {region:?}")))
     }
@@ -425,6 +432,10 @@ async fn declassify(
     let datasets = datasets?.0;
     let (key, version) = datasets.entry(project, &dataset).await?;
 
+    if version.loan.is_some() {
+        return Err(ApiError::new(Code::Refused, format!("{} belongs to another region's project", reference(&key))));
+    }
+
     let before = version.restrictions();
     let after = remaining(&before, request)?;
     node_http::audited::note("dataset", reference(&key));
@@ -533,6 +544,8 @@ async fn fetch(
 ) -> Result<(StatusCode, Json<DatasetView>), ApiError> {
     let (project, datasets) = (creator.owner(&state, Permission::Outputs)?.project, datasets?.0);
     let entry = datasets.entry(project, &dataset).await?;
+    datasets.confirm_read(&entry, creator.caller.user(), 0).await?;
+
     if entry.1.stored_in.contains(&datasets.me) && datasets.verify(datasets.me, entry.1.id).await? {
         let mut view = datasets.view(&entry)?;
         view.copying.clear();

@@ -1,5 +1,6 @@
 //! The tables of datasets. An id has the type of a task's, because pins and transfers are named by one.
 
+use crate::shares::{Loan, Share};
 use consensus_base::time::Timestamp;
 use consensus_billing::rental::RentalPeriod;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
@@ -97,6 +98,12 @@ pub(crate) struct Version {
     /// The readers that have since confirmed that they have nothing of it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub purged_in: Vec<MemberId>,
+    /// The projects of other regions that may read it, or were allowed to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shares: Vec<Share>,
+    /// Set if it belongs to a project of another region.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loan: Option<Loan>,
     pub task: Option<TaskId>,
     pub created_ms: u64,
     pub created_by: String,
@@ -151,7 +158,7 @@ impl Version {
         // An upload has left its home only because its owner deleted it there.
         let was_moved = self.task.is_none() && !self.stored_in.contains(&home) && !self.lost_in.contains(&home);
         match self.copies {
-            _ if self.content.is_none() => 1,
+            _ if self.content.is_none() || self.loan.is_some() => 1,
             0 if was_moved => 1,
             0 => DEFAULT_COPIES,
             copies => copies,
@@ -212,6 +219,8 @@ impl Version {
             copied_bytes: 0,
             readers: Vec::new(),
             purged_in: Vec::new(),
+            shares: Vec::new(),
+            loan: None,
             task: None,
             created_ms: node_api::time::now_ms(),
             created_by: user.to_owned(),
@@ -255,6 +264,9 @@ pub(crate) struct StoredCopy {
     /// Whether its home last reported that another region stores it too.
     #[serde(default)]
     pub has_other_copy: bool,
+    /// The version of this region that it is a share of. It then takes no space of its own, and has no rent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lent_from: Option<VersionKey>,
 }
 
 /// The place of a copy among those whose common chunks are charged once.
@@ -286,6 +298,7 @@ impl StoredCopy {
             sharing: None,
             added_bytes: None,
             has_other_copy: false,
+            lent_from: None,
         }
     }
 

@@ -70,6 +70,10 @@ impl Datasets {
     /// Starts encrypting a copy of `home`, or returns how far that is.
     pub(crate) async fn seal(&self, home: MemberId, Seal { grant, key }: Seal) -> Result<SealStatus, Reason> {
         let ticket = ticket(home, grant.id, grant.reader);
+        if !self.admit_to_lent(home, &grant).await? {
+            return Ok(SealStatus::Gone);
+        }
+
         let guard = self.copies_lock.lock().await;
         let Some(copy) = self.admit_reader(home, &grant).await? else { return Ok(SealStatus::Gone) };
         let Some(digests) = self.with_store(move |store| stored_artifacts(store, copy.content)).await? else {

@@ -112,7 +112,7 @@ impl Datasets {
         }
         for row in COPIES.rows(self.records()) {
             let ((home, _), copy) = row.map_err(failed)?;
-            if home != self.me {
+            if home != self.me && copy.lent_from.is_none() {
                 add(
                     format!("{} of {}", copy.label, self.region(home)),
                     "stored",

@@ -33,7 +33,8 @@ impl Datasets {
     /// The region that charges if `version` is sent to `reader`. Once it has a second copy, it has left that region.
     pub(crate) fn writer_of(&self, version: &Version, reader: MemberId) -> Option<MemberId> {
         let &[writer] = version.stored_in.as_slice() else { return None };
-        (version.task.is_some() && writer != reader && writer != self.me).then_some(writer)
+        let is_charged = version.task.is_some() || version.loan.is_some();
+        (is_charged && writer != reader && writer != self.me).then_some(writer)
     }
 
     /// Whether anything can refuse what `project` spends. Otherwise no region is asked for a price.

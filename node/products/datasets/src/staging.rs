@@ -131,8 +131,11 @@ impl Datasets {
         let pinned = input.pinned.as_ref().ok_or_else(|| invalid("its version was never pinned"))?;
         let home = pinned.home;
         let content = match pinned.digest {
-            // The home needs nobody's permission for its own datasets.
-            Some(digest) if home == run.lease.origin => Content { digest, size_bytes: pinned.size_bytes },
+            // The home needs nobody's permission for its own datasets. One that it has deleted stays cached while an earlier
+            // run has it, and is not for new runs.
+            Some(digest) if home == run.lease.origin && !self.is_purging(&cache_key(home, &digest))? => {
+                Content { digest, size_bytes: pinned.size_bytes }
+            }
             _ => match self.ask_until_answered(run, home, input).await? {
                 Opened::Granted(access) => access.content,
                 Opened::Site(folder, pools) if home == self.me => return site_mount(run, input, folder, &pools),

@@ -37,6 +37,9 @@ impl Datasets {
         background::every("dataset_removals", CALL_INTERVAL * 4, stop, self.clone(), |this| async move {
             this.confirm_purges().await
         });
+        background::every("dataset_loans", crate::shares::POLL_INTERVAL, stop, self.clone(), |this| async move {
+            this.poll_lenders().await
+        });
         background::every("dataset_cache", SWEEP_INTERVAL, stop, self.clone(), move |this| async move {
             let (here, has_runs) = (Arc::clone(&this), began.elapsed() > REATTACHED_AFTER);
             let swept = this.with_store(move |_| {
@@ -51,6 +54,7 @@ impl Datasets {
                 tracing::warn!(%reason, "failed to evict from the cache of datasets");
             }
             this.end_idle_sealings();
+            this.drop_ended_loans().await?;
             this.drop_unclaimed().await
         });
     }

@@ -294,6 +294,10 @@ const REPEATABLE: &[&str] = &[
     "/v1/pools/{pool}/exec",
     "/v1/tasks/{id}/apps",
     "/v1/projects/{project}/policy",
+    "/v1/datasets/{dataset}/shares/{region}/{project}",
+    "/v1/dataset-offers:accept",
+    "/v1/dataset-cache/guests/{region}/hand-over",
+    "/v1/datasets:recover",
     // They state the restrictions that remain.
     "/v1/datasets/{dataset}/declassify",
     "/v1/tasks/{id}/declassify",

@@ -170,6 +170,24 @@ class DatasetCalls:
         found = Dataset.parse(self._connection.call("PUT", f"{_path(dataset)}/copies/{quote(region, safe='')}"))
         return self._await_copy(found, region) if wait else found
 
+    def share_dataset(self, dataset: Dataset | str, reader: str, *, days: float | None = None) -> Dataset:
+        """Lets `reader`, as `REGION/PROJECT`, read a version, by default for 90 days. See `raw["shares"]`."""
+        terms = {} if days is None else {"duration_s": round(days * 86_400)}
+        return Dataset.parse(self._connection.call("PUT", _share_path(dataset, reader), json=terms))
+
+    def revoke_dataset(self, dataset: Dataset | str, reader: str) -> None:
+        """Ends the share of a version with `reader`, or those of all versions of a plain name."""
+        self._connection.remove(_share_path(dataset, reader))
+
+    def dataset_offers(self) -> list[str]:
+        """Lists what projects of other regions share with this one, each as `REGION/PROJECT/NAME@VERSION`."""
+        return [offer["source"] for offer in self._connection.call("GET", "/v1/dataset-offers")["items"]]
+
+    def accept_dataset(self, source: str, *, name: str | None = None) -> Dataset:
+        """Adds an offered version to this project, which pays for its transfers."""
+        request = {"source": source, "name": name}
+        return Dataset.parse(self._connection.call("POST", "/v1/dataset-offers:accept", json=request))
+
     def delete_dataset(
         self,
         dataset: Dataset | str,
@@ -227,3 +245,10 @@ def _new_version(
 
 def _path(dataset: Dataset | str) -> str:
     return "/v1/datasets/" + quote(dataset.reference if isinstance(dataset, Dataset) else dataset, safe="")
+
+
+def _share_path(dataset: Dataset | str, reader: str) -> str:
+    region, _, project = reader.partition("/")
+    if not region or not project:
+        raise ValueError(f"expected REGION/PROJECT, not {reader!r}")
+    return f"{_path(dataset)}/shares/{quote(region, safe='')}/{quote(project, safe='')}"

@@ -127,7 +127,9 @@ impl ProtectArgs {
 
         for name in names {
             let versions = list_all::<DatasetView>(client, "/v1/datasets", vec![("name", Some(name))]).await?;
-            let lacking = versions.items.iter().filter(|view| view.one_copy.is_some() && view.copies > 1);
+            let lacks_copy =
+                |view: &DatasetView| view.one_copy.as_ref().is_some_and(|it| it.cause != OneCopyCause::NoKey);
+            let lacking = versions.items.iter().filter(|view| lacks_copy(view) && view.copies > 1);
             references.extend(lacking.map(|view| view.reference.clone()));
         }
         Ok(references)

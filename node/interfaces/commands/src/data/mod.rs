@@ -4,6 +4,8 @@ mod cache;
 mod copies;
 mod delete;
 mod restrictions;
+mod share;
+mod succession;
 
 use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
@@ -50,6 +52,8 @@ const DETAILS: &[Column] = &[
     column("CLASSIFICATION", "classifications", Kind::Text),
     column("SITE FOLDER", "site_folder", Kind::Text),
     column("POOLS", "pools", Kind::Text),
+    column("SHARED FROM", "shared_from.source", Kind::Text),
+    column("SHARED UNTIL", "shared_from.ends_at", Kind::Text),
     column("OUTPUT OF", "task", Kind::Text),
     column("DIGEST", "digest", Kind::Text),
     column("BY", "created_by", Kind::Text),
@@ -111,6 +115,13 @@ pub enum DataCommand {
     /// Shows the price of a second copy for versions that have only one, and confirms it.
     #[command(after_help = "Examples:\n  causeway data protect\n  causeway data protect corpus@3 --yes")]
     Protect(copies::ProtectArgs),
+    /// Lets a project of another region read a version, ends that, or lists the shares and who has read.
+    #[command(after_help = "Examples:\n  causeway data share model@2 --with dalian/vision --for 30d\n  \
+        causeway data share model\n  causeway data share model --revoke dalian/vision")]
+    Share(share::ShareArgs),
+    /// Adds a version that another region's project shares with this one, or lists those.
+    #[command(after_help = "Examples:\n  causeway data accept\n  causeway data accept beijing/lab/model@2")]
+    Accept(share::AcceptArgs),
     /// Deletes datasets, single versions, or one region's copies.
     #[command(after_help = "Examples:\n  causeway data delete corpus@2 scratch\n  \
         causeway data delete corpus@3 --from dalian")]
@@ -130,6 +141,12 @@ pub enum DataCommand {
     #[command(after_help = "Examples:\n  causeway data cache --size 2TiB\n  \
         causeway data cache --shared-dir /shared/causeway --shared-pools h800,a100")]
     Cache(cache::CacheArgs),
+    /// For operators: returns its datasets and their keys to a region that has lost its disk and joined as a new member.
+    #[command(after_help = "Example:\n  causeway data hand-over dalian")]
+    HandOver(succession::HandOverArgs),
+    /// For operators: adds the datasets that other regions have handed over to the project _restored.
+    #[command(after_help = "Example:\n  causeway data recover")]
+    Recover,
 }
 
 /// Where a dataset, and every task that reads it, may be.
@@ -282,12 +299,22 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
             (new.site_folder, new.pools) = (Some(folder), pools);
             add(&client, output, &name, &new).await?;
         }
+        DataCommand::Share(args) => args.run(&client, output).await?,
+        DataCommand::Accept(args) => args.run(&client, output).await?,
+        DataCommand::HandOver(args) => args.run(&client, output).await?,
+        DataCommand::Recover => return succession::recover(&client, output).await,
         DataCommand::Restrictions(args) => args.show(context).await?,
         DataCommand::Declassify(args) => args.run(context).await?,
         DataCommand::Get { dataset: DatasetPath { dataset, .. }, dry_run: true, .. } => {
             spending::show_all(output, &spending::fetch_for(&client, &path(&dataset), Vec::new()).await?);
         }
-        DataCommand::Get { dataset, folder, delete, .. } => get(&client, context, &dataset, folder, delete).await?,
+        DataCommand::Get { dataset, folder: Some(folder), .. } if folder.as_os_str() == "-" => {
+            print_file(&client, context, &dataset).await?;
+        }
+        DataCommand::Get { dataset, folder, delete, .. } => {
+            let (what, folder) = download(&client, context, &dataset, folder, delete).await?;
+            output.say(format!("saved {what} in {}", folder.display()));
+        }
         DataCommand::List { name, list } => {
             let mut query = list.query();
             query.push(("name", name.map(|name| name.name)));
@@ -355,13 +382,33 @@ async fn add(client: &Client, output: &Output, name: &DatasetRef, new: &NewDatas
     Ok(())
 }
 
-async fn get(
+/// Writes one file of a version to standard output.
+async fn print_file(client: &Client, context: &Context, source: &DatasetPath) -> Result<(), CliError> {
+    let not_a_file = || CliError::usage(format!("`-` is for one file, as in {}/FILE", source.dataset));
+    if source.path.is_empty() {
+        return Err(not_a_file());
+    }
+
+    let scratch = tempfile::tempdir().map_err(anyhow::Error::from)?;
+    download(client, context, source, Some(scratch.path().to_owned()), false).await?;
+
+    let path = scratch.path().join(&source.path);
+    if !path.symlink_metadata().is_ok_and(|found| found.is_file()) {
+        return Err(not_a_file());
+    }
+    let mut file = std::fs::File::open(path).map_err(anyhow::Error::from)?;
+    std::io::copy(&mut file, &mut std::io::stdout().lock())?;
+    Ok(())
+}
+
+/// Returns what was saved, and where.
+async fn download(
     client: &Client,
     context: &Context,
     source: &DatasetPath,
     folder: Option<PathBuf>,
     deletes_all: bool,
-) -> Result<(), CliError> {
+) -> Result<(String, PathBuf), CliError> {
     let dataset = &source.dataset;
     let is_part = !source.path.is_empty();
     if is_part && deletes_all {
@@ -395,16 +442,15 @@ async fn get(
         part = Some(FolderPart { path: source.path.clone(), archives });
     }
 
-    let download = || async {
+    let attempt = || async {
         let checkout = Checkout::begin(&folder, &format!("{}/{}", view.project, view.name), deletes_all)
             .map_err(|error| CliError::usage(format!("{}: {error}", folder.display())))?;
         download_folder(client, output, (digest, view.size_bytes.unwrap_or(0)), listed, part.as_ref(), checkout).await
     };
-    repairing(output, || async { bring_home(client, context, &fetch).await.map(drop) }, download).await?;
+    repairing(output, || async { bring_home(client, context, &fetch).await.map(drop) }, attempt).await?;
 
     let what = if is_part { format!("{} of {}", source.path, view.reference) } else { view.reference.clone() };
-    output.say(format!("saved {what} in {}", folder.display()));
-    Ok(())
+    Ok((what, folder))
 }
 
 /// Posts to a version's `fetch` path, and waits until the node has a whole copy.

@@ -1,8 +1,8 @@
-//! `/v1/dataset-cache`: what this region caches and stores for others, for the operator.
+//! `/v1/dataset-cache`: what this region caches and stores for others, and the return of such copies, for the operator.
 
 use super::{Served, check_pools, wrong};
 use axum::http::StatusCode;
-use node_api::datasets::{DatasetCacheSettings, DatasetCacheView};
+use node_api::datasets::{DatasetCacheSettings, DatasetCacheView, DatasetRecoveryView, HandOver, HandOverView};
 use node_api::problem::{ApiError, Code};
 use node_http::extract::{Json, Path, Query, Service};
 use node_runs::backends::Backends;
@@ -63,4 +63,27 @@ pub(super) async fn drop_guest(
     }
     datasets.drop_guest(member).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Gives a region the datasets and keys that this one holds for an expelled member, whose successor it is. It can then read
+/// them, so confirm that with its operator.
+#[utoipa::path(post, path = "/v1/dataset-cache/guests/{region}/hand-over", tag = "datasets", request_body = HandOver,
+    params(("region" = String, Path, description = "The successor's name or member id, such as `dalian`")),
+    responses((status = 200, description = "What was handed over", body = HandOverView)))]
+pub(super) async fn hand_over(
+    datasets: Served,
+    Path(region): Path<String>,
+    Json(request): Json<HandOver>,
+) -> Result<Json<HandOverView>, ApiError> {
+    let former =
+        request.former_member.parse().map_err(|_| wrong("former_member", "expected a member id, such as m3"))?;
+    let datasets = datasets?.0;
+    Ok(Json(datasets.hand_over(former, datasets.member(&region)?).await?))
+}
+
+/// Adds the datasets that other regions have handed over to the project `_restored`. This region then pays for their copies.
+#[utoipa::path(post, path = "/v1/datasets:recover", tag = "datasets",
+    responses((status = 200, description = "What was found", body = DatasetRecoveryView)))]
+pub(super) async fn recover(datasets: Served) -> Result<Json<DatasetRecoveryView>, ApiError> {
+    Ok(Json(datasets?.0.recover().await))
 }

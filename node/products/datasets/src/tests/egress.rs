@@ -37,7 +37,7 @@ async fn copy_home(home: &Region, index: usize) {
 }
 
 /// The amounts that both have signed for anything but time, from the lowest.
-fn egress(home: &Region, host: &Region) -> Vec<u64> {
+pub(super) fn egress(home: &Region, host: &Region) -> Vec<u64> {
     let [bought, sold] = [home, host].map(|region| {
         let mut agreed: Vec<_> = region.node.receipts().iter().filter_map(|it| it.agreed().cloned()).collect();
         agreed.retain(|receipt| receipt.terms.price_hour_micro == 0);

@@ -3,13 +3,17 @@
 use super::copies::lose_file;
 use super::runs::{stage_reader, submit_writer_with, write_output};
 use super::{NAME, Region, regions};
+use crate::keepers::Note;
 use crate::rows::{COPIES, PURCHASES, VERSIONS};
 use consensus_core::negotiation::TaskState;
 use consensus_store::RecordBatch;
 use cpi::reason::ReasonCode;
 use node_api::backups::RESTORED_PROJECT;
+use node_api::datasets::OneCopyCause;
 use node_storage::restore::Restore;
+use node_tasks::copies::ONE_COPY;
 use node_testkit::{HOME, HOST, MINUTE, PROJECT, SECOND, THIRD, run_for, skip};
+use std::sync::atomic::Ordering;
 
 async fn next_check() {
     skip(MINUTE + 5 * SECOND).await;
@@ -152,4 +156,32 @@ async fn a_home_whose_backup_has_only_its_keys_gets_the_dataset_back() {
     home.datasets.order_copy(&adopted, HOME).await.unwrap();
     run_for(5 * SECOND).await;
     assert!(home.has(content));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_counts_only_while_a_trustee_or_a_backup_has_its_key() {
+    let (network, home, host) = regions().await;
+    home.has_backup.store(false, Ordering::Relaxed);
+    put_twice(&home).await;
+
+    let cause = || home.view().one_copy.map(|obstacle| obstacle.cause);
+    let alerts = || home.node.negotiation.read_model().repairs().faults(ONE_COPY).len();
+    assert_eq!((home.view().state.as_str(), cause(), alerts()), ("one_copy", Some(OneCopyCause::NoKey), 1));
+
+    let third = home.add_peer(THIRD).await;
+    next_check().await;
+    assert_eq!((home.view().state.as_str(), cause(), alerts()), ("stored", None, 0));
+
+    // The keeper has the note, and only the trustee has its key.
+    let id = home.entry().1.id;
+    let note = host.datasets.copy(HOME, id).unwrap().unwrap().encryption.unwrap().note;
+    assert!(Note::open(&note, id, &third.datasets.deposited(HOME, HOST).unwrap()[0]).is_some());
+    assert!(host.datasets.deposited(HOME, HOST).unwrap().is_empty());
+    assert!(host.datasets.withdraw_keys(HOST).await.is_empty());
+    assert_ne!(home.datasets.note_key(HOST), home.datasets.note_key(THIRD));
+
+    network.expel(THIRD);
+    assert_eq!(cause(), Some(OneCopyCause::NoKey));
+    home.has_backup.store(true, Ordering::Relaxed);
+    assert_eq!(cause(), None);
 }

@@ -7,6 +7,7 @@ mod keepers;
 mod rent;
 mod repair;
 mod runs;
+mod shares;
 
 use crate::catalogue::Entry;
 use crate::rows::{Content, Version};
@@ -31,6 +32,7 @@ use node_tasks::service::{TaskParts, TaskService};
 use node_testkit::{FEDERATION, HOME, HOST, Network, Node, PROJECT, SECOND, run_for};
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -65,6 +67,7 @@ struct Region {
     node: Node,
     datasets: Arc<Datasets>,
     servers: Servers,
+    has_backup: Arc<AtomicBool>,
     /// The datasets hold it only weakly.
     _tasks: Arc<TaskService>,
 }
@@ -76,6 +79,8 @@ impl Region {
         lock(&servers).insert(me, ArtifactServer::new(store.clone(), |_, _| false));
         let pipes = Pipes { mesh: node.mesh.clone(), servers: servers.clone() };
 
+        let has_backup = Arc::new(AtomicBool::new(true));
+        let backup = Arc::clone(&has_backup);
         let datasets = Datasets::open(DatasetParts {
             records: node.records.clone(),
             mesh: node.mesh.clone(),
@@ -87,6 +92,9 @@ impl Region {
             runs: RunTable::default(),
             data_dir: node.dir().to_owned(),
             custodian_regions: Vec::new(),
+            federation: FEDERATION,
+            signing_key: Arc::new(node.identity().key),
+            has_backup_elsewhere: Arc::new(move || backup.load(Ordering::Relaxed)),
             stop: node.stop.clone(),
         });
         let tasks = task_service(&node, store);
@@ -99,7 +107,7 @@ impl Region {
         node.network.receive_frames(me, billing::frame_receiver(&accounts));
         datasets.start_billing(Some(accounts));
 
-        Self { node, datasets, servers, _tasks: tasks }
+        Self { node, datasets, servers, has_backup, _tasks: tasks }
     }
 
     /// Starts another region of the same federation.

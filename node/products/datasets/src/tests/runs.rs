@@ -1,6 +1,7 @@
 //! A run at the host that reads or writes a dataset of the home.
 
 use super::{FILE, NAME, Region, regions};
+use crate::protocol::cache_key;
 use crate::rows::COPIES;
 use consensus_core::negotiation::{FileRef, RunOutcome, TaskState};
 use consensus_store::RecordBatch;
@@ -42,11 +43,18 @@ fn lease() -> RunLease {
 
 /// Submits a task that reads the dataset, and begins to stage it. The result is the file that the run sees.
 pub(super) async fn stage_reader(home: &Region, host: &Region) -> JoinHandle<Result<String, Reason>> {
+    stage(host, submit_reader(home).await)
+}
+
+async fn submit_reader(home: &Region) -> TaskDocument {
     let mut task = document(&format!("inputs: [{{ path: in, from: \"data:{NAME}@1\" }}]"));
     let (_, pinned) = home.datasets.resolve(PROJECT, &NAME.parse().unwrap()).await.unwrap().unwrap();
     task.job.datasets[0].pinned = Some(pinned);
     home.node.store_task(&task, TaskState::Staging);
+    task
+}
 
+fn stage(host: &Region, task: TaskDocument) -> JoinHandle<Result<String, Reason>> {
     let run = StagingRun::without_executor(lease(), Arc::new(task), host.node.backend.clone());
     let datasets = host.datasets.clone();
     tokio::spawn(async move {
@@ -92,6 +100,21 @@ async fn staging_outlasts_a_planned_stop_of_the_home_and_the_cache_needs_no_home
 
     network.cut_off(HOME);
     assert_eq!(stage_reader(&home, &host).await.await.unwrap().unwrap(), NAME);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_version_that_an_earlier_run_keeps_in_the_cache_reaches_no_new_run() {
+    let (_network, home, host) = regions().await;
+    let content = home.put(NAME).await;
+    let task = submit_reader(&home).await;
+    assert_eq!(stage(&host, task.clone()).await.unwrap().unwrap(), NAME);
+
+    home.delete().await;
+    run_for(5 * SECOND).await;
+    assert!(host.datasets.holds(HOME, &content.digest));
+
+    assert_eq!(stage(&host, task).await.unwrap().unwrap_err().code, ReasonCode::InputLost);
+    assert!(host.datasets.is_purging(&cache_key(HOME, &content.digest)).unwrap());
 }
 
 #[tokio::test(start_paused = true)]

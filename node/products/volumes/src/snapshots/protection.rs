@@ -68,7 +68,10 @@ impl Snapshots {
 
         // The node's store shares a disk only with the volumes of the node's own machine.
         let is_apart = owned.status.host.is_some() || owned.status.is_read_by_task;
-        let abroad = snapshots.iter().rfind(|it| it.stored_in.iter().any(|other| *other != region));
+        let abroad = snapshots.iter().rfind(|it| {
+            let lacks_key = it.one_copy.as_ref().is_some_and(|obstacle| obstacle.cause == OneCopyCause::NoKey);
+            it.stored_in.iter().any(|other| *other != region && !(lacks_key && it.encrypted_in.contains(other)))
+        });
         let is_saved = row.automatic.is_saved(&volume_use(self.records(), row.volume)?);
         let saved_version = row.automatic.saved.as_ref().filter(|_| is_saved).map(|saved| saved.version);
 
@@ -82,6 +85,7 @@ impl Snapshots {
         let obstacle = snapshots.last().and_then(|newest| newest.one_copy.as_ref());
         let is_unconfirmed = obstacle.is_some_and(|obstacle| obstacle.cause == OneCopyCause::Unconfirmed);
         let unconfirmed = is_unconfirmed.then(|| not_covered(&key.1, "a copy in another region"));
+        let keyless = obstacle.filter(|it| it.cause == OneCopyCause::NoKey).map(|it| it.detail.clone());
 
         let is_automatic = row.is_automatic();
         let quote = row.automatic.quote.as_ref().filter(|_| is_automatic);
@@ -92,7 +96,7 @@ impl Snapshots {
             automatic: is_automatic,
             quoted: quote.is_some(),
             costs: quote.map(|quote| quote.day_costs_at(owned.status.size_bytes)).unwrap_or_default(),
-            problem: row.automatic.problem.clone().or(unconfirmed).filter(|_| is_automatic),
+            problem: row.automatic.problem.clone().or(unconfirmed).or(keyless).filter(|_| is_automatic),
         })
     }
 

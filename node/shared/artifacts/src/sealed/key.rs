@@ -9,9 +9,9 @@ impl ArtifactStore {
         SealKey::from(*self.keys().newest()).derive(purpose)
     }
 
-    /// Decrypts a frame of [`Self::seal_key`], also if the node has got a new key since.
-    pub fn decrypt_own(&self, purpose: &str, frame: &[u8]) -> Option<Vec<u8>> {
-        self.keys().all().find_map(|key| SealKey::from(*key).derive(purpose).decrypt(frame.to_vec()).ok())
+    /// Every key that [`Self::seal_key`] has returned for `purpose`.
+    pub fn seal_keys(&self, purpose: &str) -> Vec<SealKey> {
+        self.keys().all().map(|key| SealKey::from(*key).derive(purpose)).collect()
     }
 }
 

@@ -25,6 +25,12 @@ pub trait DatasetCatalogue: Send + Sync {
     /// Returns a version's number and facts, or `None` if the project has no such version.
     async fn resolve(&self, project: &str, dataset: &DatasetRef) -> Result<Option<(u32, PinnedDataset)>, Reason>;
 
+    /// For a version that another region shares: has that region confirm and record a task's read. The share must last
+    /// until the given Unix time.
+    async fn confirm_reader(&self, _owner: Owner<'_>, _dataset: &DatasetRef, _until_ms: u64) -> Result<(), Reason> {
+        Ok(())
+    }
+
     /// Records that `task` has outputs that become datasets. Durable on return.
     async fn expect_outputs(&self, task: TaskId) -> Result<(), Reason>;
 
@@ -231,6 +237,21 @@ impl TaskService {
 
         dataset.version = Some(version);
         Ok(Some(pinned))
+    }
+
+    /// Refuses a new task that reads a shared version, unless its owner still allows that.
+    pub(super) async fn confirm_shares(&self, owner: Owner<'_>, spec: &TaskDocument) -> Result<(), TaskError> {
+        // A run keeps its files after the end of a share, but a restart needs them again.
+        let restarts_until_ms = node_api::time::now_ms().saturating_add(spec.max_runtime.ms);
+        let until_ms = if spec.job.checkpoint.is_some() { restarts_until_ms } else { 0 };
+
+        // One without a version is still to be written by an earlier task.
+        let inputs = spec.job.datasets.iter().chain(&spec.job.dataset_parts).map(|input| &input.from);
+        let sources: Vec<DatasetPath> = inputs.chain(&spec.job.each).filter_map(|from| from.parse().ok()).collect();
+        for source in sources.into_iter().filter(|source| source.dataset.version.is_some()) {
+            self.catalogue()?.confirm_reader(owner, &source.dataset, until_ms).await.map_err(TaskError::Refused)?;
+        }
+        Ok(())
     }
 
     /// The tasks of `project` that `spec` waits for. A name that cannot be resolved is reported elsewhere.

@@ -187,8 +187,11 @@ impl TaskService {
 
         let found = self.catalogue()?.resolve(&project, dataset).await.map_err(TaskError::Refused)?;
         let (version, _) = found.ok_or_else(absent)?;
-        let uploaded =
-            || TaskError::Unnamed(format!("no task wrote {name}@{version}: see `causeway data show {name}@{version}`"));
+        let uploaded = || {
+            TaskError::Unnamed(format!(
+                "no task of this project wrote {name}@{version}: see `causeway data show {name}@{version}`"
+            ))
+        };
         records.writer_of(&project, name, version)?.ok_or_else(uploaded)
     }
 }

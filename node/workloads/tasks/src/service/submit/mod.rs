@@ -171,6 +171,7 @@ impl TaskService {
             self.plan_each(owner.project, &mut new.spec, Some(owner.user)).await?;
             self.check_origin_of_resolved(owner.project, &new.spec).await?;
         }
+        self.confirm_shares(owner, &new.spec).await?;
         self.take_small_parts(owner, &mut new.spec).await?;
 
         let _waiter = if has_environment { Some(self.build_waiters_lock.read().await) } else { None };
