@@ -594,6 +594,30 @@ export interface paths {
 		};
 		delete: operations["datasets_drop_guest"];
 	};
+	"/v1/dataset-cache/guests/{region}/hand-over": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["datasets_hand_over"];
+	};
+	"/v1/dataset-offers": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["datasets_offers"];
+	};
+	"/v1/dataset-offers:accept": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["datasets_accept"];
+	};
 	"/v1/datasets": {
 		parameters: {
 			query?: never;
@@ -670,6 +694,15 @@ export interface paths {
 		};
 		get: operations["datasets_restrictions"];
 	};
+	"/v1/datasets/{dataset}/shares/{region}/{project}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		put: operations["datasets_share"];
+		delete: operations["datasets_revoke"];
+	};
 	"/v1/datasets/{dataset}/versions:estimate": {
 		parameters: {
 			query?: never;
@@ -677,6 +710,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["datasets_quote_upload"];
+	};
+	"/v1/datasets:recover": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["datasets_recover"];
 	};
 	"/v1/dependants": {
 		parameters: {
@@ -4179,7 +4220,26 @@ export interface components {
 			failed: boolean;
 			region: string;
 		};
+		DatasetOfferList: {
+			items: components["schemas"]["DatasetOfferView"][];
+			unreachable: string[];
+		};
+		DatasetOfferView: {
+			accepted_as?: string | null;
+			ends_at: string;
+			grant?: string | null;
+			residency: string[];
+			shared_by: string;
+			size_bytes: number;
+			source: string;
+		};
+		DatasetRecoveryView: {
+			items: components["schemas"]["RecoveredDataset"][];
+			unreachable: string[];
+			without_key: components["schemas"]["KeylessCopies"][];
+		};
 		DatasetView: {
+			archives_of_path?: number[] | null;
 			cached_in: string[];
 			charges?: components["schemas"]["DatasetChargeView"][];
 			classifications: string[];
@@ -4199,6 +4259,8 @@ export interface components {
 			project: string;
 			reference: string;
 			residency: string[];
+			shared_from?: components["schemas"]["DatasetOfferView"] | null;
+			shares?: components["schemas"]["ShareView"][];
 			site_folder?: string | null;
 			size_bytes?: number | null;
 			state?: string;
@@ -4649,6 +4711,14 @@ export interface components {
 			task: string;
 		};
 		GuestWork: "task" | "replica" | "workspace" | "machine";
+		HandOver: {
+			former_member: string;
+		};
+		HandOverView: {
+			copies: number;
+			keys_for: string[];
+			size_bytes: number;
+		};
 		HeldDatasetView: {
 			label: string;
 			place: string;
@@ -4871,6 +4941,10 @@ export interface components {
 			requests_per_minute?: number | null;
 			tokens_per_day?: number | null;
 			tokens_per_minute?: number | null;
+		};
+		KeylessCopies: {
+			copies: number;
+			region: string;
 		};
 		KeysView: {
 			peer_id: string;
@@ -5215,12 +5289,14 @@ export interface components {
 			servers: number;
 		};
 		NewDataset: {
+			as_file?: boolean;
 			classifications?: string[] | null;
 			copies?: number | null;
 			digest?: string | null;
 			files?: number | null;
 			from?: string | null;
 			partial?: boolean;
+			path?: string | null;
 			pools?: string[];
 			residency?: string[] | null;
 			site_folder?: string | null;
@@ -5310,6 +5386,9 @@ export interface components {
 			password: string;
 			user: string;
 		};
+		NewShare: {
+			duration_s?: number | null;
+		};
 		NewSubmission: {
 			definition: components["schemas"]["PoolDefinition"];
 			note?: string | null;
@@ -5378,6 +5457,10 @@ export interface components {
 		ObjectKind: "service" | "workspace" | "task" | "booking" | "machine" | "volume" | "dataset" | "service_key" | "secret" | "server" | "worker" | "class" | "pool" | "adapter" | "user" | "project" | "member";
 		Objective: "balanced" | "cost" | "start" | "carbon";
 		ObjectsState: "waiting" | "recovered" | "as_backed_up";
+		OfferAcceptance: {
+			name?: string | null;
+			source: string;
+		};
 		OfferView: {
 			answered_ms: number;
 			carbon_g_per_kwh?: number | null;
@@ -5398,7 +5481,7 @@ export interface components {
 			variant: number;
 		};
 		OnPartition: "stop" | "finish" | "must_stop";
-		OneCopyCause: "copying" | "no_region" | "unreachable" | "refused" | "budget" | "unconfirmed";
+		OneCopyCause: "copying" | "no_region" | "unreachable" | "refused" | "budget" | "unconfirmed" | "no_key";
 		OneCopyView: {
 			cause: components["schemas"]["OneCopyCause"];
 			detail: string;
@@ -5916,6 +5999,7 @@ export interface components {
 		};
 		Page_DatasetView: {
 			items: {
+				archives_of_path?: number[] | null;
 				cached_in: string[];
 				charges?: components["schemas"]["DatasetChargeView"][];
 				classifications: string[];
@@ -5935,6 +6019,8 @@ export interface components {
 				project: string;
 				reference: string;
 				residency: string[];
+				shared_from?: components["schemas"]["DatasetOfferView"] | null;
+				shares?: components["schemas"]["ShareView"][];
 				site_folder?: string | null;
 				size_bytes?: number | null;
 				state?: string;
@@ -7947,6 +8033,11 @@ export interface components {
 			state: components["schemas"]["ReceiptState"];
 			task: string;
 		};
+		RecoveredDataset: {
+			former_project?: string | null;
+			former_reference?: string | null;
+			reference: string;
+		};
 		RecoveryView: {
 			by: string[];
 			epoch: number;
@@ -8505,6 +8596,20 @@ export interface components {
 			domain?: string | null;
 			rank_address?: string | null;
 		};
+		ShareRead: {
+			first_at: string;
+			last_at: string;
+			user: string;
+		};
+		ShareState: "offered" | "accepted" | "ended";
+		ShareView: {
+			ends_at: string;
+			read_by: components["schemas"]["ShareRead"][];
+			reader: string;
+			sent_to: string[];
+			shared_by: string;
+			state: components["schemas"]["ShareState"];
+		};
 		SignedStepView: {
 			charging?: components["schemas"]["ChargingTermsView"] | null;
 			chip_milli?: number | null;
@@ -8889,6 +8994,7 @@ export interface components {
 			copies?: number | null;
 			deadline?: components["schemas"]["DurationText"] | null;
 			durability?: components["schemas"]["Durability"] | null;
+			each?: string | null;
 			element_inputs?: string | null;
 			env?: {
 				[key: string]: string;
@@ -8911,6 +9017,7 @@ export interface components {
 			ranks?: number;
 			resources?: components["schemas"]["Resources"];
 			retry?: components["schemas"]["Retry"];
+			reuse?: boolean;
 			secrets?: string[];
 			shared_folder?: string | null;
 			stall_timeout?: components["schemas"]["DurationText"] | null;
@@ -12305,6 +12412,101 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	datasets_hand_over: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				region: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["HandOver"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["HandOverView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	datasets_offers: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetOfferList"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_accept: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["OfferAcceptance"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	datasets_list: {
 		parameters: {
 			query?: {
@@ -12698,7 +12900,9 @@ export interface operations {
 	};
 	datasets_fetch: {
 		parameters: {
-			query?: never;
+			query?: {
+				path?: string;
+			};
 			header?: never;
 			path: {
 				dataset: string;
@@ -12762,6 +12966,74 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	datasets_share: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+				region: string;
+				project: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewShare"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	datasets_revoke: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+				region: string;
+				project: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	datasets_quote_upload: {
 		parameters: {
 			query?: never;
@@ -12797,6 +13069,29 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	datasets_recover: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetRecoveryView"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	dependants_list: {

@@ -98,6 +98,21 @@ async fn only_new_and_changed_files_run_and_all_results_make_one_version() {
     let clash = project.cli(7, &format!("{EACH} --reuse -- sh tok.sh {{file}}")).1;
     assert!(["\"last\"", "tok[feb/c.txt]", "tok[jan/a.txt]"].iter().all(|word| clash.contains(word)), "{clash}");
     assert_eq!(project.json("data show tokens")["version"], 5);
+
+    let changes = project.cli(1, "task diff data:tokens@1 data:tokens@2").0;
+    assert!(changes.contains("data:raw@1/") && changes.contains("data:raw@3/"), "{changes}");
+
+    // What repeats an array gets the memory with which it was last retried.
+    project.cli(7, "run --name greedy --each data:raw/feb/* --memory 100MiB -- false");
+    project.cli(7, "task retry greedy --memory 300MiB --wait");
+    assert_eq!(project.json("show greedy")["items"][0]["document"]["resources"]["memory"], 300 << 20);
+
+    project.cli(0, "run --name read --input data:raw@1 --env STAGE=old -- true");
+    project.write("tok.sh", "edited");
+    project.cli(0, "workspace create debug --from read --size 50MiB");
+    assert!(project.cli(0, "exec debug -- cat tok.sh raw/jan/b.txt").0.ends_with("out/lastb"));
+    assert_eq!(project.cli(0, "exec debug -- printenv STAGE").0, "old\n");
+    project.cli(0, "workspace delete debug --yes");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,6 +8,7 @@ use crate::enter::forward::{Destination, Forward, listen};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column, print, wide};
 use crate::spending;
+use crate::task::inherit::workspace_fields;
 use crate::task::submit::{new_key, reconnecting};
 use crate::task::work::WorkArgs;
 use crate::{Client, Context, ListArgs, Reply, confirm, duration};
@@ -117,7 +118,7 @@ pub enum WorkspaceCommand {
     The workdir is copied into the home, and other inputs and volumes are linked there.\n\n\
     Examples:\n  causeway workspace create lab --gpus H800:1 --size 100GiB --idle 2h\n  \
     causeway workspace create lab --workdir . --input data:corpus --input hf://Qwen/Qwen3-8B\n  \
-    causeway workspace create lab --file train.yaml"
+    causeway workspace create lab --file train.yaml\n  causeway workspace create debug --from train"
 )]
 pub struct CreateArgs {
     /// 1 to 27 of a-z, 0-9 and -.
@@ -127,6 +128,9 @@ pub struct CreateArgs {
     size: Option<u64>,
     #[command(flatten)]
     spec: SpecArgs,
+    /// Begin with the code, inputs, environment and resources of a task, data:NAME@VERSION or service:NAME.
+    #[arg(long, value_name = "ADDRESS", conflicts_with = "file")]
+    from: Option<String>,
     /// A pool of the region that --in names.
     #[arg(long, value_name = "NAME")]
     pool: Option<String>,
@@ -223,7 +227,7 @@ pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, C
 }
 
 async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Result<(), CliError> {
-    let CreateArgs { name, size, spec: SpecArgs { file, work, idle }, pool, detach, dry_run } = arguments;
+    let CreateArgs { name, size, spec: SpecArgs { file, work, idle }, from, pool, detach, dry_run } = arguments;
     let mut new = NewWorkspace { name, size_bytes: size, pool, ..Default::default() };
     new.spec.idle_after_s = idle;
 
@@ -233,7 +237,12 @@ async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Re
         new.region = Some(region.clone());
         fields["placement"] = serde_json::json!({});
     }
-    let draft = Draft::new(context, file.as_deref(), Default::default())?;
+
+    let inherited = match &from {
+        Some(address) => workspace_fields(context, address).await?,
+        None => Default::default(),
+    };
+    let draft = Draft::new(context, file.as_deref(), inherited)?;
     new.document = draft.finish(context, (!dry_run).then_some(client), &work, fields).await?;
     if dry_run {
         let quote = spending::request_quote(client, "/v1/workspaces:quote", &new).await?;

@@ -1,11 +1,15 @@
-//! `task diff`: compares two task documents.
+//! `task diff`: compares two task documents, from files or by their addresses.
 //!
 //! The documents are compared after parsing, with defaults applied and units normalised, so `8 GiB` equals `8192 MiB`.
 
+use super::address::Address;
 use super::document::parse_task;
+use super::recipe::load_document;
+use crate::Context;
 use crate::exit::{CliError, Exit};
-use crate::output::{Column, Kind, Output, column};
+use crate::output::{Column, Kind, column};
 use serde_json::{Value, json};
+use std::path::Path;
 
 const COLUMNS: &[Column] = &[
     column("FIELD", "field", Kind::Text),
@@ -13,11 +17,23 @@ const COLUMNS: &[Column] = &[
     column("AFTER", "after", Kind::Text),
 ];
 
+async fn read(context: &Context, source: &str) -> Result<Value, CliError> {
+    let path = Path::new(source);
+    let is_document = path.extension().is_some_and(|end| ["yaml", "yml", "json"].iter().any(|known| end == *known));
+    let is_file = source == "-" || is_document || (path.exists() && !path.is_dir());
+    if is_file {
+        return Ok(json!(parse_task(source)?));
+    }
+
+    let id = source.parse::<Address>().map_err(CliError::usage)?.task_id(context).await?;
+    Ok(json!(load_document(&context.client()?, &id).await?.document))
+}
+
 /// Prints the fields in which two documents differ.
-pub(crate) fn diff(output: &Output, before: &str, after: &str) -> Result<Exit, CliError> {
-    let read = |file: &str| Ok::<_, CliError>(json!(parse_task(file)?));
+pub(crate) async fn diff(context: &Context, before: &str, after: &str) -> Result<Exit, CliError> {
+    let output = &context.output;
     let mut found = Vec::new();
-    compare("", &read(before)?, &read(after)?, &mut found);
+    compare("", &read(context, before).await?, &read(context, after).await?, &mut found);
     if found.is_empty() {
         output.say("no difference");
         return Ok(Exit::Ok);

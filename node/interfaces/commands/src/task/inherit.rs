@@ -1,5 +1,6 @@
 //! `causeway run --resume` and `--from`: the settings that a new task takes from the one that it continues or repeats.
 
+use super::address::Address;
 use super::recipe::load_document;
 use crate::Context;
 use crate::exit::CliError;
@@ -112,6 +113,19 @@ impl Inherited {
         let chosen = fields.filter(|(field, value)| **value != defaults[*field]);
         chosen.filter_map(|(field, value)| describe(field, value, &document[field])).collect()
     }
+}
+
+/// What a workspace takes from the task at `address`: its files, software and resources.
+pub(crate) async fn workspace_fields(context: &Context, address: &str) -> Result<Map<String, Value>, CliError> {
+    const TAKEN: [&str; 8] = ["image", "environment", "env", "secrets", "inputs", "volumes", "resources", "placement"];
+
+    let id = address.parse::<Address>().map_err(CliError::usage)?.task_id(context).await?;
+    let reuse = Reuse::Repeat { reads_latest: false, publishes: false };
+    let inherited = Inherited::load(context, &id, reuse, Overrides { command: true, ..Overrides::default() }).await?;
+
+    let mut fields = inherited.fields.as_object().cloned().unwrap_or_default();
+    fields.retain(|name, _| TAKEN.contains(&name.as_str()));
+    Ok(fields)
 }
 
 fn prepare_repeat(task: &mut TaskDocument, reads_latest: bool, publishes: bool) {

@@ -19,7 +19,7 @@ pub(crate) mod follow;
 pub(crate) mod get;
 mod git;
 pub mod import;
-mod inherit;
+pub(crate) mod inherit;
 pub(crate) mod logs;
 mod named;
 mod overview;
@@ -152,9 +152,11 @@ pub enum TaskCommand {
     #[command(hide = true)]
     SendForSdk,
     /// Compares two task documents field by field, ignoring format and order. Exit code 1 if they differ.
-    #[command(after_help = "Example:\n  causeway task diff before.yaml task.json")]
+    #[command(
+        after_help = "Examples:\n  causeway task diff before.yaml task.json\n  causeway task diff data:model@1 data:model@2"
+    )]
     Diff {
-        /// A document, YAML or JSON, or `-`.
+        /// A document, YAML or JSON, or `-`; or a task's name, data:NAME@VERSION or service:NAME.
         before: String,
         /// The document to compare it with.
         after: String,
@@ -298,7 +300,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             return import::import(output, arguments);
         }
         TaskCommand::Schema => print(&output.document(&cpi::task::document_schema())?)?,
-        TaskCommand::Diff { before, after } => return diff(output, &before, &after),
+        TaskCommand::Diff { before, after } => return diff(context, &before, &after).await,
         TaskCommand::Plan(PlanArgs { file, work }) => return plan(context, &file, &work).await,
         TaskCommand::Run(arguments) => return submit::run(context, *arguments).await,
         TaskCommand::List(arguments) => table::run(context, arguments).await?,

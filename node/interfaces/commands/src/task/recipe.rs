@@ -18,6 +18,9 @@ use std::path::Path;
 
 /// The most tasks that are shown. A job that runs daily may have thousands of ancestors.
 const TASKS_MAX: usize = 200;
+/// A longer command, such as the script that builds an environment, is cut to [`COMMAND_START_CHARS`] in a table.
+const COMMAND_CHARS_MAX: usize = 4000;
+const COMMAND_START_CHARS: usize = 60;
 
 const RECIPE: &[Column] = &[
     column("NAME", "name", Kind::Text),
@@ -121,8 +124,14 @@ impl Recipe {
         let parameters = self.row.parameters.iter().map(|(name, value)| format!("{name}={value}"));
         let metrics = self.row.metrics.iter().map(|(name, number)| format!("{name}={}", number_text(*number)));
 
+        let mut command = command_text(&task.command);
+        if command.chars().count() > COMMAND_CHARS_MAX {
+            command =
+                command.chars().take(COMMAND_START_CHARS).chain("... (`-o yaml` has all of it)".chars()).collect();
+        }
+
         item["text"] = json!({
-            "command": command_text(&task.command),
+            "command": command,
             "environment": environment.map(|file| Environment::source_path(file).unwrap_or(file)),
             "inputs": self.inputs().join(", "),
             "outputs": self.outputs().join(", "),

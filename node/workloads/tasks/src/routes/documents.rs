@@ -193,7 +193,7 @@ pub async fn schema() -> Json<serde_json::Value> {
     Json(cpi::task::document_schema())
 }
 
-/// Returns the document with which a task was submitted.
+/// Returns the document with which a task was submitted. That of an array has the amounts of its last retry.
 #[utoipa::path(get, path = "/v1/tasks/{id}/document", tag = "tasks",
     params(("id" = String, Path, description = "The task's id")),
     responses((status = 200, description = "The document", body = DocumentView)))]
@@ -205,6 +205,10 @@ pub async fn document(
     let mut document: TaskDocument = serde_json::from_slice(&service.document(id)?).map_err(|error| {
         ApiError::new(Code::Conflict, format!("this release cannot read the task's document: {error}"))
     })?;
+    if let Some(admission) = service.deferred_admission(id)? {
+        admission.amounts().apply_to(&mut document);
+    }
+
     document.restore_task_variable(id, service.continued_job(id)?);
     crate::service::environments::attachment::detach(&mut document);
     document.job.datasets.iter_mut().for_each(|input| input.pinned = None);
