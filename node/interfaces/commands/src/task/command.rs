@@ -4,7 +4,7 @@ use super::address::Address;
 use super::document::{check_task, parse};
 use super::files::SavedState;
 use super::inherit::{Inherited, Overrides, Reuse};
-use super::recipe::unavailable_inputs;
+use super::recipe::{has_lost_environment, unavailable_inputs};
 use super::spread::Spread;
 use super::submit::{SubmitOptions, submit};
 use super::work::{WorkArgs, canonical_fields, parse_fields, remove_empty_fields};
@@ -182,8 +182,13 @@ async fn submit_command(mut arguments: CommandArgs, context: &Context) -> Result
         print(&context.output.document(&document)?)?;
         return Ok(Exit::Ok);
     }
-    if arguments.from.is_some() {
+    if let Some((id, _)) = earlier.as_ref().filter(|_| arguments.from.is_some()) {
         check_available(&task, context).await?;
+
+        if task.job.environment.is_some() && has_lost_environment(&context.client()?, id).await? {
+            let warning = "the packages that it ran with were deleted; those that are not pinned may now be newer";
+            context.output.warn_always(warning);
+        }
     }
 
     super::environment::suggest(&task, &context.output);

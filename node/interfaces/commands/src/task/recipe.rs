@@ -177,6 +177,24 @@ pub(super) async fn load_document(client: &Client, id: &str) -> Result<DocumentV
     Ok(serde_json::from_value(view).map_err(anyhow::Error::new)?)
 }
 
+/// Whether the built environment that the task `id` used has been deleted.
+pub(super) async fn has_lost_environment(client: &Client, id: &str) -> Result<bool, CliError> {
+    for parent in load_document(client, id).await?.parents {
+        let outputs = match load_document(client, &parent).await {
+            Err(error) if error.exit() == Exit::NotFound => continue,
+            loaded => loaded?.document.job.dataset_outputs,
+        };
+
+        for built in outputs.iter().filter(|output| output.to.starts_with("data:env-")) {
+            match client.get(&format!("/v1/datasets/{}", encode(&built.to)), Vec::new()).await {
+                Err(error) if error.exit() == Exit::NotFound => return Ok(true),
+                found => drop(found?),
+            }
+        }
+    }
+    Ok(false)
+}
+
 fn upload_text(path: &str) -> String {
     if path == "." { "the code".to_owned() } else { path.to_owned() }
 }

@@ -10,7 +10,7 @@
 
 mod fetches;
 mod left_behind;
-mod recipes;
+pub(super) mod recipes;
 pub(crate) mod space;
 mod verdicts;
 

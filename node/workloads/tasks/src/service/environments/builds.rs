@@ -3,6 +3,7 @@
 use super::bases::Base;
 use super::recipe::{FACTS_FILE, key_in};
 use crate::records::{TaskRecords, TaskRecordsError};
+use crate::service::retention::recipes::tasks_in_recipes;
 use crate::service::{TaskError, TaskService, now_ms, time_of_id};
 use consensus_core::negotiation::{TaskState, read_document};
 use consensus_store::Records;
@@ -24,7 +25,7 @@ const BUILDS: Table<(String, String), Build> = Table::versioned::<1>(tables::ENV
 
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 const DAY_MS: u64 = 86_400_000;
-/// An environment that no task has used for this long is deleted.
+/// An environment that no task has used for this long is deleted, unless a recipe has it.
 const UNUSED_MS_MAX: u64 = 30 * DAY_MS;
 /// Maximum size of [`FACTS_FILE`]. Its variables go into the document of each task.
 const FACTS_BYTES_MAX: u64 = 16 << 10;
@@ -298,9 +299,38 @@ impl TaskService {
         }))
     }
 
+    /// The environments that the tasks in recipes have used, by project and dataset. Building one again could install
+    /// other packages. Blocking.
+    fn environments_in_recipes(&self) -> Result<BTreeSet<(String, String)>, TaskError> {
+        let tasks = tasks_in_recipes(self.read_model()).map_err(|error| io::Error::other(error.to_string()))?;
+
+        let mut environments = BTreeSet::new();
+        for id in tasks {
+            let stored = match self.read_model().task(id)? {
+                Some(task) => Some((task.record.principal.clone(), task.record.document.clone())),
+                None => self.deferred().read(id, |task| (task.row.principal.clone(), task.row.document.clone())),
+            };
+            let Some((principal, document)) = stored else { continue };
+
+            let spec = read_document(&document).map_err(|error| io::Error::other(error.to_string()))?;
+            let project = Owner::parse(&principal).project;
+            environments.extend(super::resolved(&spec).map(|used| (project.to_owned(), used.dataset.clone())));
+        }
+        Ok(environments)
+    }
+
     /// Records the results of builds that no task has taken, and deletes the builds that have failed or are unused.
     pub(crate) async fn sweep_environments(self: Arc<Self>) -> Result<(), TaskError> {
         let rows: Vec<_> = BUILDS.rows(self.build_records()).collect::<Result<_, _>>().map_err(unreadable)?;
+
+        let mut in_recipes = BTreeSet::new();
+        let started_ms = now_ms();
+        if rows.iter().any(|(_, build)| started_ms.saturating_sub(build.used_ms) > UNUSED_MS_MAX - DAY_MS) {
+            let service = Arc::clone(&self);
+            in_recipes =
+                spawn_blocking(move || service.environments_in_recipes()).await.map_err(io::Error::other)??;
+        }
+
         let mut by_project: BTreeMap<String, Vec<Build>> = BTreeMap::new();
         for ((project, _), build) in rows {
             by_project.entry(project).or_default().push(build);
@@ -312,7 +342,8 @@ impl TaskService {
 
             for build in builds {
                 let prefix = format!("{DATASET_SCHEME}{}@", build.dataset);
-                let is_used = readers.iter().any(|(_, from)| from.starts_with(&prefix));
+                let is_used = readers.iter().any(|(_, from)| from.starts_with(&prefix))
+                    || in_recipes.contains(&(project.clone(), build.dataset.clone()));
                 if let Err(error) = self.sweep_build(&project, build, is_used).await {
                     tracing::debug!(project, %error, "failed to check an environment; will retry");
                 }

@@ -17,8 +17,8 @@ use std::io;
 use std::path::Path;
 
 /// The tasks and arrays that are part of a recipe. Blocking.
-pub(super) fn tasks_in_recipes(tasks: &TaskReadModel) -> Result<BTreeSet<TaskId>, RepairError> {
-    // An environment is only a cache. Its build counts if a task in a recipe has used it.
+pub(in crate::service) fn tasks_in_recipes(tasks: &TaskReadModel) -> Result<BTreeSet<TaskId>, RepairError> {
+    // An environment and its build count only if a task in a recipe has used them.
     let mut unvisited = tasks.records().dataset_writers(|name| !is_built_dataset(name))?;
 
     let mut found = BTreeSet::new();
