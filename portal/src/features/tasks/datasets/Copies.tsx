@@ -37,7 +37,10 @@ const causes = texts({
   refused: ['One copy: the second was refused', '只有一个副本：第二个副本被拒绝'],
   budget: ['One copy: the budget does not cover a second', '只有一个副本：预算不足以支付第二个副本'],
   unconfirmed: ['One copy: the price of a second is not confirmed', '只有一个副本：第二个副本的价格尚未确认'],
-  no_key: ['One copy: the key of the second would be lost with the first', '只有一个副本：第二个副本的密钥会随第一个副本一同丢失'],
+  no_key: [
+    'One copy: the key of the second would be lost with the first',
+    '只有一个副本：第二个副本的密钥会随第一个副本一同丢失',
+  ],
 });
 
 export function OneCopy({ why }: { why?: Schema['OneCopyView'] | null }): ReactNode {
