@@ -26,7 +26,8 @@ const RECOVERED: &[Column] = &[
 #[derive(Debug, Args)]
 pub struct HandOverArgs {
     /// The region that has joined again.
-    region: String,
+    #[arg(value_name = "REGION")]
+    successor: String,
     /// The name or id of the expelled member. Default: the same name.
     #[arg(long, value_name = "MEMBER")]
     from: Option<String>,
@@ -37,7 +38,7 @@ pub struct HandOverArgs {
 
 impl HandOverArgs {
     pub(super) async fn run(self, client: &Client, output: &Output) -> Result<(), CliError> {
-        let region = &self.region;
+        let region = &self.successor;
         let name = self.from.as_ref().unwrap_or(region);
         let members = client.list_as::<MemberView>("/v1/members", Vec::new(), true).await?;
 
