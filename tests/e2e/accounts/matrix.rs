@@ -92,7 +92,7 @@ async fn call(base: &str, operation: &Operation, token: Option<&str>, project: &
         "grants_create" => request.json(&json!({ "role": "viewer", "user": "absent", "project": project.name })),
         _ if operation.about["requestBody"].is_null() => request,
         // These parse the body before they look for the project.
-        _ if ["/v1/bookings", "/v1/datasets", "/v1/machines", "/v1/services", "/v1/volumes", "/v1/workspaces"]
+        _ if ["/v1/bookings", "/v1/dataset", "/v1/machines", "/v1/services", "/v1/volumes", "/v1/workspaces"]
             .iter()
             .any(|prefix| operation.path.starts_with(prefix))
             && operation.about["x-permission-scope"] == "project" =>

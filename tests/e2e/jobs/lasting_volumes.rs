@@ -253,7 +253,14 @@ async fn a_volume_gets_a_quoted_second_copy_unless_its_restrictions_forbid_that(
     restricted["placement"] = json!({ "residency": ["CN-BJ"] });
     assert_says(&ring, "default", &restricted, "two").await;
 
+    // No third region can hold the key of the copy, so it counts only once a backup has that.
+    ring.wait_for(0, "/v1/datasets/volume.open", |version| version["one_copy"]["cause"] == "no_key").await;
+    saved(&ring, "open", "one_copy").await;
+
+    let other_disk = tempfile::tempdir_in("/dev/shm").unwrap();
+    prints(&ring, 0, &format!("backup {}/r0.tar", other_disk.path().display()), 0, "");
     saved(&ring, "open", "other_region").await;
+
     let snapshot = &saved(&ring, "bound", "one_copy").await["snapshots"][0];
     assert_eq!((&snapshot["residency"], &snapshot["stored_in"]), (&json!(["CN-BJ"]), &json!(["r0"])));
     prints(&ring, 0, "volume get bound", 0, "one copy");

@@ -134,7 +134,11 @@ async fn every_page_of_the_table_has_the_sums_of_all_pages() {
     }
 
     let is_confirmed = |row: &Value| row["cost"]["totals"][0]["state"] == "confirmed";
-    let whole = ring.wait_for(0, "/v1/tasks:table?name=spender", |table| items(table).iter().all(is_confirmed)).await;
+    // A receipt may arrive between the reading of the sums and that of the rows.
+    let is_settled =
+        |table: &Value| items(table).iter().all(is_confirmed) && table["sums"]["cost"][0]["state"] == "confirmed";
+    let whole = ring.wait_for(0, "/v1/tasks:table?name=spender", is_settled).await;
+
     let amount = |row: &Value| row["cost"]["totals"][0]["amount_micro"].as_i64().unwrap();
     let total: i64 = items(&whole).iter().map(amount).sum();
     assert!(total > 0 && whole["sums"]["cost"][0]["amount_micro"] == total, "{whole}");

@@ -140,6 +140,7 @@ pub fn request(operation: &str) -> Option<Value> {
         "datasets_confirm_copies" => {
             json!({ "up_to": [{ "currency": "CNY", "total_micro": 0, "day_micro": 240_000 }] })
         }
+        "datasets_accept" => json!({ "source": "dalian/vision/model@2" }),
         "datasets_set_cache" => json!({ "size_bytes": 2_199_023_255_552_u64 }),
         "quotas_change_project" | "quotas_change_partner" => json!({ "chip_milli": 16_000, "weight": 2 }),
         "bookings_create" => json!({

@@ -32,7 +32,6 @@ pub(super) async fn share(
     Json(new): Json<NewShare>,
 ) -> Result<Json<DatasetView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
-    creator.caller.require(Permission::Outputs, Some(owner.project))?;
 
     let duration_s = new.duration_s.unwrap_or(DEFAULT_DURATION_S);
     if !(1..=DURATION_S_MAX).contains(&duration_s) {
@@ -46,6 +45,7 @@ pub(super) async fn share(
     let reader = datasets.member(&region)?;
     let entry = datasets.entry(owner.project, &dataset).await?;
     node_http::audited::note("dataset", reference(&entry.0));
+    creator.caller.require(Permission::Outputs, Some(owner.project))?;
 
     datasets.share(&entry, (reader, &project), now_ms() + duration_s * 1000, owner.user).await?;
     Ok(Json(datasets.view(&entry)?))
