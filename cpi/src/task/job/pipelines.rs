@@ -171,7 +171,8 @@ mod tests {
         let part = element.select_file_element("jan/a").unwrap();
         assert_eq!((element.name.as_str(), element.command[1].as_str()), ("tok[jan/a]", "raw/jan/a"));
 
-        let (path, from) = (part.path.clone(), Some(part.from.clone()));
+        let path = part.path.clone();
+        let from = Some(part.from.clone());
         let digest = Some(ContentDigest::of(b"a"));
         element.inputs.push(InputFile { path, from, digest, size_bytes: Some(1), executable: false });
         element.job.taken_parts.push(part);

@@ -208,7 +208,7 @@ impl DatasetRepair {
             let next_step = "`causeway data show` has the reason, and `causeway data copy` adds a copy.";
             (ONE_COPY, format!("dataset {name} has only one copy"), next_step)
         } else {
-            // One backup mends all of these, so they share one alert.
+            // One backup fixes all of these, so they share one alert.
             let summary = datasets.keyless_copies(version)?.detail;
             let next_step = "Run `causeway backup`, or set `backup.dir`.";
             return Some((ONE_COPY, Fault::new("encrypted copies of datasets", summary, next_step, Vec::new())));

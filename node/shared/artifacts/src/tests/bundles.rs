@@ -48,7 +48,9 @@ async fn save(provider: &ArtifactStore, custodian: &ArtifactStore, bytes: &[u8])
 #[tokio::test(flavor = "multi_thread")]
 async fn unchanged_frames_are_reused_only_by_the_aliases_of_their_own_sender() {
     let dir = tempfile::tempdir().unwrap();
-    let (there, third, here) = (reader(&dir, "there"), reader(&dir, "third"), store(&dir, "here"));
+    let there = reader(&dir, "there");
+    let third = reader(&dir, "third");
+    let here = store(&dir, "here");
     let fetcher = Members::of(&[(THERE, &there), (THIRD, &third)]).fetcher(&here);
     let mut bytes = noise(0, SIZE);
 
@@ -72,7 +74,8 @@ async fn unchanged_frames_are_reused_only_by_the_aliases_of_their_own_sender() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_bundle_resumes_with_the_real_digests_of_its_chunks() {
     let dir = tempfile::tempdir().unwrap();
-    let (there, here) = (reader(&dir, "there"), store(&dir, "here"));
+    let there = reader(&dir, "there");
+    let here = store(&dir, "here");
     here.set_transfers(node_config::TransfersSection { streams: 1, ..Default::default() });
     let (name, bundle) = save(&there, &here, &noise(0, SIZE)).await;
 
