@@ -33,6 +33,11 @@ impl Quantity {
             && self.chip_milli >= need.chip_milli
     }
 
+    /// Whether a run of this size takes all the cores or all the chips of a `server`.
+    pub fn takes_whole(&self, server: &Quantity) -> bool {
+        self.cpu_milli >= server.cpu_milli || (server.chip_milli > 0 && self.chip_milli >= server.chip_milli)
+    }
+
     /// `self - other`; `None` if any dimension would be negative.
     #[must_use]
     pub fn checked_sub(&self, other: &Quantity) -> Option<Quantity> {

@@ -5,7 +5,6 @@
 //! site to it with a [`SiteSandbox`].
 
 use cpi::reason::{Reason, ReasonCode};
-use cpi::resource::Quantity;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -35,11 +34,6 @@ pub struct SiteSandbox {
     pub has_own_user: bool,
     /// Whether the job has its machine to itself, or the operator has chosen the machine's network.
     pub keeps_host_network: bool,
-}
-
-/// Whether a run that needs `need` leaves no room on a `server` for another like it.
-pub fn takes_whole_server(need: &Quantity, server: &Quantity) -> bool {
-    need.cpu_milli >= server.cpu_milli || (server.chip_milli > 0 && need.chip_milli >= server.chip_milli)
 }
 
 /// The health note of a backend that declares its pools [unisolated](crate::limits::PoolLimits::unisolated).

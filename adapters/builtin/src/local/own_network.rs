@@ -3,7 +3,7 @@
 use super::Network;
 use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::gang::RANKS_VARIABLE;
-use adapter_contract::isolation::{GuestIsolation, not_isolated, takes_whole_server};
+use adapter_contract::isolation::{GuestIsolation, not_isolated};
 use adapter_contract::role::variables::mark_shared_network;
 use adapter_contract::role::{ReplicaNetwork, RunRole};
 use adapter_stream::RANKS_SHARE_NETWORK;
@@ -11,8 +11,8 @@ use cpi::resource::PoolSpec;
 
 const NO_NAMESPACES: &str = "the machine allows no namespaces";
 
-/// The network of a guest's run, in a pool that has chosen none. Ranks must reach each other, and a run that takes its
-/// whole machine has no neighbours, so both keep the machine's network and its RDMA devices.
+/// The network of a guest's run, in a pool that has chosen none. Ranks, and a run that takes all cores or chips, keep the
+/// machine's network and its RDMA devices. The provider's calendar keeps other users of that network off their machines.
 pub(super) fn of_guest(
     guest: GuestIsolation,
     request: &RunRequest,
@@ -21,7 +21,7 @@ pub(super) fn of_guest(
 ) -> Result<Network, AdapterError> {
     let mut classes = pools.iter().filter(|pool| pool.name == request.pool).flat_map(|pool| &pool.classes);
     let is_alone =
-        classes.any(|class| class.name == request.class && takes_whole_server(&request.need, &class.per_server));
+        classes.any(|class| class.name == request.class && request.need.takes_whole(&class.per_server));
     let wants_own = guest.wants_own_network && !is_rank(request) && !is_alone;
 
     let obstacle = if !has_namespaces {

@@ -3,7 +3,7 @@
 use super::classes::Cluster;
 use super::site::{JobOptions, Site};
 use adapter_contract::contract::RunRequest;
-use adapter_contract::isolation::{SiteSandbox, takes_whole_server};
+use adapter_contract::isolation::SiteSandbox;
 use adapter_contract::job::ORIGIN_VARIABLE;
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ pub(super) fn describe(site: &Site, cluster: &Cluster, request: &RunRequest, opt
     readable.extend(site.fabric.of_pool(&request.pool).files.iter().cloned());
 
     let mut servers = cluster.servers.values().filter(|it| it.pool == request.pool && it.class == request.class);
-    let is_alone = options.exclusive == Some(true) || servers.all(|it| takes_whole_server(&request.need, &it.total));
+    let is_alone = options.exclusive == Some(true) || servers.all(|it| request.need.takes_whole(&it.total));
 
     SiteSandbox {
         readable,

@@ -24,6 +24,8 @@ use std::sync::OnceLock;
 pub(super) const TMP: &str = "system-tmp";
 pub(super) const VAR_TMP: &str = "system-var-tmp";
 const NO_NAMESPACES: &str = "its jobs get no user namespace";
+const SHARED_NODES: &str = "its ranks need their nodes' network, and other jobs there could reach their ports. Ask for \
+                            all the cores or all the chips of each node";
 
 static HOLDER: OnceLock<SandboxHolder> = OnceLock::new();
 
@@ -68,11 +70,22 @@ pub(super) fn is_gang(order: &proto::Order) -> bool {
     order.env.get(RANKS_VARIABLE).is_some_and(|ranks| !matches!(ranks.as_str(), "" | "1"))
 }
 
+/// Whether a guest's ranks, which need the machine's network, would have it beside other jobs without consent.
+fn exposes_ranks(setting: &Setting, order: &proto::Order, options: &RunOptions) -> bool {
+    let needs_closed_ports = options.guest.is_some_and(|guest| guest.is_required && guest.wants_own_network);
+    let site = &setting.site;
+
+    needs_closed_ports && is_slurm() && is_gang(order) && !site.keeps_host_network && !site.has_own_user
+}
+
 /// Refuses a run that this machine is known to be unable to isolate. Call this before its inputs arrive.
 pub(super) fn check(setting: &Setting, order: &proto::Order, options: &RunOptions) -> Result<(), Reason> {
     let required = Requirements::of(setting, order, options).required;
     if required.has_view && setting.mounts.is_none() {
         return Err(not_isolated(NO_NAMESPACES));
+    }
+    if exposes_ranks(setting, order, options) {
+        return Err(not_isolated(SHARED_NODES));
     }
     match Network::Outbound.missing().filter(|_| required.has_own_network) {
         Some(missing) => Err(not_isolated(&format!("its ports would be open to other jobs ({})", missing.problem))),

@@ -146,7 +146,8 @@ async fn a_guest_saves_at_its_cancellation_and_returns_what_it_wrote_in_tmp() {
 
 #[tokio::test]
 async fn a_guests_ranks_log_in_to_each_others_sandboxes() {
-    for site in Site::of_each_user().await {
+    for mut site in Site::of_each_user().await {
+        site.sandbox.keeps_host_network = true;
         let run = gang(
             "if [ $CAUSEWAY_RANK = 0 ]; then causeway-ssh rank1 'echo at $CAUSEWAY_RANK; ls /etc/shadow; touch go'; \
              else until [ -e go ]; do sleep 0.1; done; fi",
@@ -156,6 +157,26 @@ async fn a_guests_ranks_log_in_to_each_others_sandboxes() {
         let _runners = ["0", "1"].map(|rank| site.start(&run.key, &[(RANK_VARIABLE, "RANK"), ("RANK", rank)]));
         let printed = site.stdout(&run.key).await;
         assert!(printed.starts_with("at 1\n") && !printed.contains("shadow"), "{printed}");
+    }
+}
+
+#[tokio::test]
+async fn a_guests_ranks_start_beside_other_jobs_only_if_it_accepts_that_or_has_its_own_user() {
+    let mut site = Site::new("env").await;
+
+    for (is_required, has_own_user, starts) in [(true, false, false), (false, false, true), (true, true, true)] {
+        site.sandbox.has_own_user = has_own_user;
+        let run = gang("true");
+        site.accept(&run, is_required, true);
+        let _runners = ["0", "1"].map(|rank| site.start(&run.key, &[(RANK_VARIABLE, "RANK"), ("RANK", rank)]));
+
+        let ended = end(&site.gateway, &run.key).await;
+        if starts {
+            assert_eq!(ended.reason, None);
+        } else {
+            assert_eq!(code(&ended), Some(ReasonCode::BackendUnsupported));
+            assert!(ended.reason.unwrap().detail.contains("all the cores or all the chips"));
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::answers::CachedAnswer;
 use super::calendar::Claim;
+use super::calendar::PortOwner;
 use super::fitting::{Fit, FitRequest};
 use super::hold::Hold;
 use super::lease::Lease;
@@ -189,6 +190,7 @@ impl Provider {
                 .claim(now, from, ask.task, &ask.need, terms.as_ref())
                 .on_host(host)
                 .in_group(group)
+                .owned_by(PortOwner::of(self.me, from, guest))
                 .with_spot(is_spot),
         };
         let checked = self.check(from, ask.task, &ask.need, ask.mode);
@@ -369,6 +371,7 @@ impl Provider {
                 .claim(now, from, award.task, &award.need, None)
                 .on_host(profile.needs.host)
                 .in_group(profile.kind.replica_group())
+                .owned_by(PortOwner::of(self.me, from, profile.guest.unwrap_or(Guest::unnamed(from))))
                 .with_spot(is_spot),
         };
         let picked = self.check(from, award.task, &award.need, mode).and_then(|()| self.pick(wanted, &targets, rng));

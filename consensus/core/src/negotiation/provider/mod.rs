@@ -70,11 +70,12 @@ use super::peer::AnswerTimes;
 use super::record::{LeasePhase, LeaseRecord};
 use super::shape::Shape;
 use super::timers::Timers;
+use crate::admission::Guest;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::continuation::WaitingGang;
 use account::OriginUsage;
 use answers::AnswerCache;
-use calendar::{Calendar, Span};
+use calendar::{Calendar, PortOwner, Span};
 use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -595,10 +596,11 @@ impl Provider {
             }
             self.accounts.entry(origin).or_default().leases.insert(attempt);
             self.timers.arm(Due::Renew(origin), now.mono.plus_ms(200));
+            let owner = PortOwner::of(self.me, attempt.fence.epoch.member, Guest::of_lease(&record));
             self.leases.insert(
                 attempt,
                 Lease {
-                    span: Span::restored(now, &record.document, &record.facts),
+                    span: Span::restored(now, &record.document, &record.facts, owner),
                     record: Arc::new(record),
                     slot: None,
                     left: None,

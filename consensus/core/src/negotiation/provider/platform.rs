@@ -41,6 +41,8 @@ pub struct PlatformLimits {
     pub chip_amounts: BTreeMap<String, BTreeSet<u64>>,
     /// Why the pool cannot isolate other regions' tasks and machines, if it cannot and the region requires that.
     pub unisolated: Option<String>,
+    /// Whether runs of different owners that have a machine's network must not share that machine.
+    pub separates_ports: bool,
 }
 
 impl PlatformLimits {

@@ -3,7 +3,8 @@
 //! On each server, all spot runs are released and then as many as possible are kept, those with the most unsaved work
 //! first, as in the preemption of Kubernetes' scheduler.
 
-use super::calendar::Claim;
+use super::calendar::{Claim, PortOwner, clash};
+use super::lease::Lease;
 use super::preemption::Yield;
 use super::{Provider, Refusal};
 use crate::catalogue::Room;
@@ -56,6 +57,7 @@ struct Tenant {
     attempt: Attempt,
     each: Quantity,
     chips: ChipSet,
+    ports: Option<PortOwner>,
 }
 
 /// A server on which a task fits without some of its tenants.
@@ -83,8 +85,9 @@ impl Provider {
                 continue;
             };
             let (attempt, each) = (lease.record.attempt, lease.record.each());
+            let ports = self.ports_of_lease(lease, place);
             for seat in [Seat { server: slot.server, chips: slot.chips }].iter().chain(&lease.record.seats.others) {
-                tenants.entry(seat.server).or_default().push(Tenant { attempt, each, chips: seat.chips });
+                tenants.entry(seat.server).or_default().push(Tenant { attempt, each, chips: seat.chips, ports });
             }
         }
         tenants
@@ -123,7 +126,10 @@ impl Provider {
         victims: &mut Victims,
     ) -> Option<(Placement, Vec<Seat>)> {
         let tenants = (!claim.is_preemptible).then(|| self.spot_tenants((pool, class))).filter(|it| !it.is_empty())?;
-        let (now, allows) = (claim.now.wall, self.servers_for((pool, class), each, ranks, claim));
+        let now = claim.now.wall;
+        let is_spot = |lease: &Lease| lease.left.is_none() && self.spot.runs.contains_key(&lease.record.attempt);
+        let allows = self.servers_for((pool, class), each, ranks, claim, is_spot);
+        let ports = self.open_ports(claim.span.owner, (pool, class), each, ranks as usize);
         let spec = &self.capacity.pool(pool).classes[usize::from(class)];
         let harm = |attempt: &Attempt| match victims.for_quota.contains(attempt) {
             true => Harm::default(),
@@ -138,7 +144,7 @@ impl Provider {
             }
             let has_only_spot = outlook.unallocated() == spec.per_server;
             here.sort_by_cached_key(|tenant| Reverse(harm(&tenant.attempt)));
-            here.retain(|tenant| !outlook.keep_beside(each, &tenant.each, tenant.chips));
+            here.retain(|tenant| clash(ports, tenant.ports) || !outlook.keep_beside(each, &tenant.each, tenant.chips));
             let harms = here.iter().map(|tenant| harm(&tenant.attempt));
             let (wait_ms, work) = harms.fold((0_u64, 0_u128), |sum, it| (sum.0.max(it.wait_ms), sum.1 + it.work));
             Some(Vacancy {

@@ -22,6 +22,7 @@ mod outage;
 mod persisting;
 mod places;
 mod platforms;
+mod ports;
 mod preferences;
 mod pricing;
 mod quotes;

@@ -158,7 +158,7 @@ fn a_task_at_the_limits_is_accepted() {
     limit(
         &mut net,
         1,
-        PlatformLimits { runtime_ms_max, ranks_max, needs_command: true, chip_amounts, unisolated: None },
+        PlatformLimits { runtime_ms_max, ranks_max, needs_command: true, chip_amounts, ..PlatformLimits::default() },
     );
     assert!(submit(&mut net, &TaskSpec { image: Some("busybox".to_owned()), ..task() }).is_some());
 }

@@ -10,6 +10,7 @@ use cpi::resource::{Firmness, PoolSpec, ServerClass, VolumePlace};
 use cpi::task::job::JobFeatures;
 use node_api::collection::ClassField;
 use node_api::time::timestamp;
+use node_api::workers::WORKERS_BACKEND;
 use node_config::{Config, Pool};
 use node_runs::backends::Backends;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,18 +101,23 @@ impl InventoryState {
         }
     }
 
-    /// The limits that the pools' plugins reported.
-    pub(super) fn platform_limits(
-        &self,
-        declared: &[PoolSpec],
-        require_isolation: bool,
-    ) -> BTreeMap<String, PlatformLimits> {
+    /// The limits that the pools' plugins reported, and the isolation that the region requires.
+    pub(super) fn platform_limits(&self, declared: &[PoolSpec], config: &Config) -> BTreeMap<String, PlatformLimits> {
+        let require_isolation = config.adapters.local.require_isolation;
+
         let of = |pool: &PoolSpec| {
+            let reported = self.limits.get(&pool.backend).and_then(|limits| limits.get(&pool.name));
             let PoolLimits { runtime_ms_max, ranks_max, needs_command, chip_amounts, unisolated, .. } =
-                self.limits.get(&pool.backend)?.get(&pool.name)?.clone();
+                reported.cloned().unwrap_or_default();
             let unisolated = unisolated.filter(|_| require_isolation);
-            let limits = PlatformLimits { runtime_ms_max, ranks_max, needs_command, chip_amounts, unisolated };
-            Some((pool.name.clone(), limits))
+
+            let has_chosen_network = config.pools.iter().any(|it| it.name == pool.name && it.network.is_some());
+            let separates_ports =
+                pool.backend == WORKERS_BACKEND && require_isolation && config.prefers_outbound() && !has_chosen_network;
+
+            let limits =
+                PlatformLimits { runtime_ms_max, ranks_max, needs_command, chip_amounts, unisolated, separates_ports };
+            (reported.is_some() || separates_ports).then(|| (pool.name.clone(), limits))
         };
         declared.iter().filter_map(of).collect()
     }

@@ -251,7 +251,7 @@ impl Plugins {
         let closed_servers = self.refresh_worker_pools(&config);
         let seen = lock(&self.seen);
         stored.closed_pools.extend(seen.closed_pools(&pools));
-        let limits = seen.platform_limits(&pools, config.adapters.local.require_isolation);
+        let limits = seen.platform_limits(&pools, &config);
         let awaited_pools = seen.awaited_pools(&config);
         let restrictions =
             Restrictions { own_only_pools, ready_in_ms, closed_servers, job_features, limits, awaited_pools, ..stored };

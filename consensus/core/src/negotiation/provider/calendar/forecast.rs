@@ -45,7 +45,7 @@ impl Provider {
         }
         // A prediction that has nearly run out says little, so the interval reaches halfway to the runs' limits.
         let tenants = self.calendar.tenants.get(&way.place)?;
-        let latest = self.earliest(now, way, tenants, |server| !self.is_shut(way.place, server, &claim));
+        let latest = self.earliest(now, &claim, way, tenants, |server| !self.is_shut(way.place, server, &claim));
         let halfway_ms = latest.map_or(0, |(at, _)| at.since_ms(now) / 2);
         let likely_ms = start.since_ms(now);
         let firm = self.calendar.reservations.iter().find(|it| it.is_firm && it.holder.task == claim.task);
@@ -79,7 +79,7 @@ impl Provider {
             add(&mut ends, at.plus_ms(claim.span.likely_ms), &size);
         }
         likely.sort_by_key(|tenant| (tenant.server, tenant.end));
-        let (on_servers, _) = self.earliest(now, way, &likely, |server| !self.is_shut(way.place, server, claim))?;
+        let (on_servers, _) = self.earliest(now, claim, way, &likely, |server| !self.is_shut(way.place, server, claim))?;
         Some(at.max(on_servers))
     }
 }

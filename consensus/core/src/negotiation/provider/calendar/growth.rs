@@ -184,7 +184,7 @@ impl Provider {
         let mut choices: Vec<(Way, Vec<usize>, u32)> = Vec::new();
         for way in &listed.ways {
             let Some(bins) = all.get(&way.place).filter(|_| self.is_open(&claim, way)) else { continue };
-            let is_allowed = self.servers_for(way.place, &way.each, way.ranks, &claim);
+            let is_allowed = self.servers_for(way.place, &way.each, way.ranks, &claim, |_| false);
             // New machines join the first network domain.
             let domain = self.domains(way.place, way.ranks).and_then(|domains| domains.first());
             let has_room = |server: u32| {

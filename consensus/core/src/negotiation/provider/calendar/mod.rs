@@ -11,7 +11,7 @@
 //!
 //! `tenants` tracks when runs end, and `forecast` estimates starts. `selling` sells servers on `terms`, and `bookings`
 //! keeps them for their buyers. `growth` counts the machines that elastic pools must start. `kept` keeps the servers of
-//! interrupted gangs.
+//! interrupted gangs, and `ports` keeps apart the runs that could reach each other's ports.
 //!
 //! Source: Lifka, "The ANL/IBM SP Scheduling System", 1995.
 
@@ -20,6 +20,7 @@ mod dependants;
 mod forecast;
 mod growth;
 mod kept;
+mod ports;
 mod review;
 mod room;
 mod selling;
@@ -28,6 +29,7 @@ mod tenants;
 mod terms;
 
 pub use growth::{Growth, MachineDemand};
+pub(super) use ports::{PortOwner, clash};
 pub(super) use room::Claim;
 pub(super) use tenants::Span;
 

@@ -178,7 +178,7 @@ impl Provider {
                     && !self.is_lent(way.place, server)
                     && !self.is_shut(way.place, server, claim)
             };
-            let earliest = |way: &Way| self.earliest(now, way, &self.calendar.tenants[&way.place], allowed);
+            let earliest = |way: &Way| self.earliest(now, claim, way, &self.calendar.tenants[&way.place], allowed);
             // A gang reserves what it needs besides the machines that can be started, or small tasks would starve it.
             let besides_coming = || {
                 let ranks = way.ranks.saturating_sub(self.coming_servers(way.place));

@@ -1,7 +1,7 @@
 //! Admission against the calendar: the servers that a task may take now without delaying a reservation.
 
 use super::review::is_useful;
-use super::{Place, Reservation, Span, Turn, Way};
+use super::{Place, PortOwner, Reservation, Span, Turn, Way, clash};
 use crate::admission::ReplicaGroup;
 use crate::negotiation::amount::{elapsed_in_words, in_words_for};
 use crate::negotiation::capacity::{Placement, Seat, Slot};
@@ -15,6 +15,7 @@ use consensus_base::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 /// Spot tasks leave one of so many chips idle.
@@ -57,6 +58,11 @@ impl Claim {
         Self { span: Span { group, ..self.span }, ..self }
     }
 
+    /// The same claim, for a run whose ports belong to `owner`.
+    pub fn owned_by(self, owner: PortOwner) -> Self {
+        Self { span: Span { owner, ..self.span }, ..self }
+    }
+
     /// The latest end of a run that is granted now.
     pub(super) fn end(&self) -> Monotonic {
         self.now.mono.plus_ms(self.span.lead_ms).plus_ms(self.span.limit_ms)
@@ -65,13 +71,6 @@ impl Claim {
     /// Whether it has a higher priority in the same project.
     pub(super) fn outranks(&self, other: &Self) -> bool {
         (self.origin, self.project) == (other.origin, other.project) && self.priority > other.priority
-    }
-}
-
-impl Reservation {
-    /// Whether a task may take `each` on `server` beyond the start. A fraction could spoil a whole chip.
-    fn spares(&self, server: u32, each: &Quantity) -> bool {
-        self.spare.get(&server).is_none_or(|spare| spare.fits(each) && each.chip_milli.is_multiple_of(1000))
     }
 }
 
@@ -194,7 +193,7 @@ impl Provider {
             self.would_take(place, (each, ranks), &is_kept)
         });
         called.or_else(|| {
-            let allowed = self.servers_for(place, each, ranks, claim);
+            let allowed = self.servers_for(place, each, ranks, claim, |_| false);
             let among = |is_wanted: &dyn Fn(u32) -> bool| {
                 self.would_take(place, (each, ranks), &|server| is_wanted(server) && allowed(server))
             };
@@ -214,26 +213,41 @@ impl Provider {
         })
     }
 
-    /// Whether the calendar lets a task have `each` on a server, whatever that has free now.
+    /// Whether the calendar lets a task have `each` on a server, whatever that has free now. The caller stops the
+    /// leases for which `gives_way` holds, if their ports are in the way.
     pub(in crate::negotiation::provider) fn servers_for(
         &self,
         place: Place,
         each: &Quantity,
         ranks: u32,
         claim: &Claim,
+        gives_way: impl Fn(&Lease) -> bool,
     ) -> impl Fn(u32) -> bool {
         let way = Way { place, each: *each, ranks };
         let (reservations, must_yield) = (self.reservations_against(claim, &way), self.must_yield(claim, &way));
         let headroom = self.headroom_servers(claim, &way);
         let kept = self.kept_from(claim, place);
+        let ports = self.ports_of_claim(claim, &way);
+        // Most waiting tasks fit on no server, and need no pass over the leases.
+        let of_other_owners = LazyCell::new(move || self.servers_of_other_owners(place, ports, gives_way));
         move |server| {
             !must_yield
                 && kept.get(&server).is_none_or(|room| self.has_free(place, server, &room.saturating_add(each)))
                 && !headroom.contains(&server)
                 && self.spares_loans(place, server, each, claim.end())
-                && reservations.iter().all(|it| it.spares(server, each))
+                && reservations.iter().all(|it| self.spares(it, server, each, ports))
                 && !self.is_shut(place, server, claim)
+                && !of_other_owners.contains(&server)
         }
+    }
+
+    /// Whether a task may take `each` on `server` beyond a reservation's start. A fraction could spoil a whole chip.
+    fn spares(&self, reservation: &Reservation, server: u32, each: &Quantity, ports: Option<PortOwner>) -> bool {
+        reservation.spare.get(&server).is_none_or(|spare| {
+            spare.fits(each)
+                && each.chip_milli.is_multiple_of(1000)
+                && !clash(ports, self.ports_of_claim(&reservation.holder, &reservation.way))
+        })
     }
 
     /// Whether `added_ms` more for a lease in `slot` would delay a reservation or reach into another's booking.
@@ -246,13 +260,14 @@ impl Provider {
     ) -> bool {
         let place = (slot.pool, slot.class);
         let servers = || servers_of(slot, &lease.record.seats.others);
+        let ports = self.ports_of_lease(lease, place);
         let left_ms = lease.left_ms(now.mono);
         let new_left_ms = left_ms.saturating_add(added_ms);
 
         // A reservation that starts before the old end has counted the lease already.
         let is_delayed = |it: &Reservation| {
             let is_meanwhile = (left_ms..new_left_ms).contains(&it.start.since_ms(now.mono));
-            it.way.place == place && is_meanwhile && servers().any(|server| !it.spares(server, &lease.record.each()))
+            it.way.place == place && is_meanwhile && servers().any(|server| !self.spares(it, server, &lease.record.each(), ports))
         };
         let is_reserved = !lease.span.is_preemptible && self.calendar.reservations.iter().any(is_delayed);
 
@@ -356,6 +371,11 @@ impl Provider {
             );
         } else if is_free && !self.headroom_servers(claim, &way).is_empty() {
             detail += ", but the last free chips are kept for guaranteed tasks";
+            cause = Cause::Reserved;
+        } else if is_free
+            && !self.servers_of_other_owners(place, self.ports_of_claim(claim, &way), |_| false).is_empty()
+        {
+            detail += ", but it would share its servers' network with another user's tasks";
             cause = Cause::Reserved;
         } else if is_free {
             detail += match (claim.span.booking, self.bookings_in(place).next()) {

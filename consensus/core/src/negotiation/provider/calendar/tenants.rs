@@ -1,6 +1,6 @@
 //! When the present allocations end, at the latest and most likely, and when servers therefore become free.
 
-use super::{Place, Way};
+use super::{Claim, Place, PortOwner, Way, clash};
 use crate::admission::ReplicaGroup;
 use crate::negotiation::amount::share_of;
 use crate::negotiation::capacity::{ChipSet, Seat, Slot};
@@ -41,6 +41,8 @@ pub struct Span {
     pub(super) is_preemptible: bool,
     /// The replicas that it keeps apart from.
     pub(super) group: Option<ReplicaGroup>,
+    /// Whose ports it opens, if it gets its machines' network.
+    pub(in crate::negotiation::provider) owner: PortOwner,
 }
 
 impl Span {
@@ -54,11 +56,12 @@ impl Span {
             likely_ms: terms.map_or(need.max_runtime_ms / 2, |terms| terms.predicted_ms.min(need.max_runtime_ms)),
             is_preemptible: false,
             group: None,
+            owner: PortOwner::Site,
         }
     }
 
     /// What is left at `now` of a run that was granted before this node started.
-    pub(in crate::negotiation::provider) fn restored(now: Now, document: &[u8], facts: &LeaseFacts) -> Self {
+    pub(in crate::negotiation::provider) fn restored(now: Now, document: &[u8], facts: &LeaseFacts, owner: PortOwner) -> Self {
         let mut time = read_document(document).map(|task| RunTime::of(&task)).unwrap_or_default();
         time.limit_ms = facts.limit_ms.unwrap_or(time.limit_ms);
         let start = facts.run_start.unwrap_or(now.wall);
@@ -71,6 +74,7 @@ impl Span {
             is_preemptible: false,
             booking: facts.booking,
             group: facts.profile.kind.replica_group(),
+            owner,
         }
     }
 
@@ -98,6 +102,7 @@ pub(super) struct Tenant {
     pub is_booked: bool,
     pub each: Quantity,
     pub chips: ChipSet,
+    pub ports: Option<PortOwner>,
 }
 
 /// The typical run time in a server class: the mean of recent runs, each weighted by the work that it did.
@@ -172,7 +177,7 @@ impl Provider {
         let mut tenants = Vec::new();
         let mut add = |slot: Slot,
                        others: &[Seat],
-                       each: Quantity,
+                       (each, ports): (Quantity, Option<PortOwner>),
                        (end, likely_end): (Monotonic, Monotonic),
                        (is_slipping, is_booked): (bool, bool)| {
             let first = Seat { server: slot.server, chips: slot.chips };
@@ -184,6 +189,7 @@ impl Provider {
                 is_booked,
                 each,
                 chips: seat.chips,
+                ports,
             };
             tenants.extend([first].iter().chain(others).map(tenant));
         };
@@ -196,11 +202,12 @@ impl Provider {
             let planned = lease.granted.plus_ms(lease.span.lead_ms).plus_ms(lease.span.limit_ms);
             let is_slipping = latest > planned || reclaim_ms.is_some();
             let latest = reclaim_ms.map_or(latest, |ms| latest.min(now.plus_ms(ms)));
-            let (each, ends) = (lease.record.each(), (latest, likely.min(latest)));
+            let usage = (lease.record.each(), self.ports_of_lease(lease, place));
+            let ends = (latest, likely.min(latest));
             let flags = (is_slipping, lease.span.booking.is_some());
             match &lease.left {
-                Some(left) => left.iter().for_each(|slot| add(*slot, &[], each, ends, flags)),
-                None => add(slot, &lease.record.seats.others, each, ends, flags),
+                Some(left) => left.iter().for_each(|slot| add(*slot, &[], usage, ends, flags)),
+                None => add(slot, &lease.record.seats.others, usage, ends, flags),
             }
         }
         let holds = self.holds.values().map(|hold| (hold.slot, &hold.others, &hold.offer.quantity, &hold.span));
@@ -208,7 +215,8 @@ impl Provider {
         for (slot, others, quantity, span) in holds.chain(calls).filter(|(slot, ..)| (slot.pool, slot.class) == place) {
             let each = share_of(quantity, 1 + others.len() as u32);
             let ends = if span.is_preemptible { (now, now) } else { ends(now, now.plus_ms(span.lead_ms), span) };
-            add(slot, others, each, ends, (span.is_preemptible, span.booking.is_some()));
+            let ports = self.open_ports(span.owner, place, &each, 1 + others.len());
+            add(slot, others, (each, ports), ends, (span.is_preemptible, span.booking.is_some()));
         }
         tenants.sort_by_key(|tenant: &Tenant| (tenant.server, tenant.end));
         tenants
@@ -219,11 +227,13 @@ impl Provider {
     pub(super) fn earliest(
         &self,
         now: Monotonic,
+        claim: &Claim,
         way: &Way,
         tenants: &[Tenant],
         allowed: impl Fn(u32) -> bool,
     ) -> Option<(Monotonic, Vec<u32>)> {
         let (pool, class) = way.place;
+        let ports = self.ports_of_claim(claim, way);
         let when_free = |server: u32| {
             let (mut outlook, mut at) = (self.capacity.outlook(pool, class, server)?, now);
             let mut leaving = on_server(tenants, server).iter();
@@ -232,7 +242,9 @@ impl Provider {
                 outlook.release(&tenant.each, tenant.chips);
                 at = tenant.end;
             }
-            Some((at, server))
+
+            let last_other_owner = leaving.rfind(|tenant| clash(ports, tenant.ports));
+            Some((last_other_owner.map_or(at, |tenant| tenant.end), server))
         };
         let servers = 0..self.capacity.pool(pool).classes[usize::from(class)].servers;
         let mut times: Vec<(Monotonic, u32)> = servers.filter(|it| allowed(*it)).filter_map(when_free).collect();
