@@ -20,8 +20,7 @@ pub(super) fn of_guest(
     has_namespaces: bool,
 ) -> Result<Network, AdapterError> {
     let mut classes = pools.iter().filter(|pool| pool.name == request.pool).flat_map(|pool| &pool.classes);
-    let is_alone =
-        classes.any(|class| class.name == request.class && request.need.takes_whole(&class.per_server));
+    let is_alone = classes.any(|class| class.name == request.class && request.need.takes_whole(&class.per_server));
     let wants_own = guest.wants_own_network && !is_rank(request) && !is_alone;
 
     let obstacle = if !has_namespaces {

@@ -239,8 +239,12 @@ impl Provider {
         }
     }
 
-    /// Allocates a yielding run again, if its own room is free.
+    /// Allocates a yielding run again, if its own room is free and no other owner's ports are open there.
     fn reinstate(&mut self, attempt: &Attempt) -> bool {
+        if self.leases.get(attempt).is_some_and(|lease| lease.slot.is_none() && self.meets_other_owner(lease)) {
+            return false;
+        }
+
         let Some(lease) = self.leases.get_mut(attempt) else { return true };
         if lease.slot.is_some() {
             return true;

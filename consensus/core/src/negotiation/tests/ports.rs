@@ -4,7 +4,7 @@ use super::net::Net;
 use super::{submission, task_id};
 use crate::admission::{Admission, Guest, Pseudonym};
 use crate::catalogue::PoolDetails;
-use crate::negotiation::{Input, NegotiationConfig, PlatformLimits, Restrictions, SpotTerms, Submission};
+use crate::negotiation::{Input, NegotiationConfig, PlatformLimits, Restrictions, RunNotice, SpotTerms, Submission};
 use cpi::ids::MemberId;
 use cpi::task::TaskDocument;
 use cpi::task::job::JobFeatures;
@@ -139,7 +139,11 @@ fn a_spot_gang_gives_way_to_a_task_that_could_reach_its_ports() {
     let spot = json!({ "ranks": 2, "capacity": "spot", "resources": { "cpu": 1 } });
     assert!(submit(&mut net, 1, ORIGIN, 1, &spot));
 
-    submit(&mut net, 2, PROVIDER, 1, &single());
+    // Spot runs give way once the task has its inputs.
+    assert!(submit(&mut net, 2, PROVIDER, 1, &single()));
+    let own = *net.nodes[PROVIDER].runs.keys().find(|run| run.task == task_id(2)).unwrap();
+    net.feed(PROVIDER, Input::Run(own, RunNotice::Staged));
+
     pass(&mut net, 25);
     assert!(has_run(&net, 2) && !has_run(&net, 1));
 }

@@ -112,8 +112,10 @@ impl InventoryState {
             let unisolated = unisolated.filter(|_| require_isolation);
 
             let has_chosen_network = config.pools.iter().any(|it| it.name == pool.name && it.network.is_some());
-            let separates_ports =
-                pool.backend == WORKERS_BACKEND && require_isolation && config.prefers_outbound() && !has_chosen_network;
+            let separates_ports = pool.backend == WORKERS_BACKEND
+                && require_isolation
+                && config.prefers_outbound()
+                && !has_chosen_network;
 
             let limits =
                 PlatformLimits { runtime_ms_max, ranks_max, needs_command, chip_amounts, unisolated, separates_ports };

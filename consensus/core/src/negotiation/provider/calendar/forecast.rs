@@ -79,7 +79,8 @@ impl Provider {
             add(&mut ends, at.plus_ms(claim.span.likely_ms), &size);
         }
         likely.sort_by_key(|tenant| (tenant.server, tenant.end));
-        let (on_servers, _) = self.earliest(now, claim, way, &likely, |server| !self.is_shut(way.place, server, claim))?;
+        let (on_servers, _) =
+            self.earliest(now, claim, way, &likely, |server| !self.is_shut(way.place, server, claim))?;
         Some(at.max(on_servers))
     }
 }

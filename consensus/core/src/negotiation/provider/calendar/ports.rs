@@ -60,6 +60,14 @@ impl Provider {
         self.open_ports(lease.span.owner, place, &lease.record.each(), 1 + lease.record.seats.others.len())
     }
 
+    /// Whether another owner has ports on one of the servers of `lease`.
+    pub(in crate::negotiation::provider) fn meets_other_owner(&self, lease: &Lease) -> bool {
+        self.capacity.find(&lease.record.target).is_some_and(|place| {
+            let taken = self.servers_of_other_owners(place, self.ports_of_lease(lease, place), |_| false);
+            lease.record.servers().any(|server| taken.contains(&server))
+        })
+    }
+
     /// The servers on which a run that opens `ports` would meet another owner. Leases for which `gives_way` holds do
     /// not count.
     pub(super) fn servers_of_other_owners(

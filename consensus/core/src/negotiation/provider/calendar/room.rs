@@ -267,7 +267,9 @@ impl Provider {
         // A reservation that starts before the old end has counted the lease already.
         let is_delayed = |it: &Reservation| {
             let is_meanwhile = (left_ms..new_left_ms).contains(&it.start.since_ms(now.mono));
-            it.way.place == place && is_meanwhile && servers().any(|server| !self.spares(it, server, &lease.record.each(), ports))
+            it.way.place == place
+                && is_meanwhile
+                && servers().any(|server| !self.spares(it, server, &lease.record.each(), ports))
         };
         let is_reserved = !lease.span.is_preemptible && self.calendar.reservations.iter().any(is_delayed);
 

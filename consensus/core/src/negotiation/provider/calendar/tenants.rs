@@ -61,7 +61,12 @@ impl Span {
     }
 
     /// What is left at `now` of a run that was granted before this node started.
-    pub(in crate::negotiation::provider) fn restored(now: Now, document: &[u8], facts: &LeaseFacts, owner: PortOwner) -> Self {
+    pub(in crate::negotiation::provider) fn restored(
+        now: Now,
+        document: &[u8],
+        facts: &LeaseFacts,
+        owner: PortOwner,
+    ) -> Self {
         let mut time = read_document(document).map(|task| RunTime::of(&task)).unwrap_or_default();
         time.limit_ms = facts.limit_ms.unwrap_or(time.limit_ms);
         let start = facts.run_start.unwrap_or(now.wall);
