@@ -29,10 +29,6 @@ fn identifier(c: &mut Criterion) {
             })
         });
         group.bench_function("stable_key", |b| b.iter(|| black_box(&cpi).stable_key()));
-        let dictionary = Dictionary::first();
-        group.bench_function("to_binary", |b| b.iter(|| black_box(&cpi).to_binary(&dictionary)));
-        let binary = cpi.to_binary(&dictionary);
-        group.bench_function("from_binary", |b| b.iter(|| Cpi::from_binary(black_box(&binary), &dictionary)));
         group.finish();
     }
     let lower = LONGEST_VECTOR.to_lowercase();

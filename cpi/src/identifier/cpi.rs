@@ -116,11 +116,6 @@ impl Cpi {
         }
     }
 
-    /// Y: capacity as written.
-    pub fn capacity_text(&self) -> &str {
-        self.field(6)
-    }
-
     /// Y: storage.
     pub fn storage(&self) -> Amount {
         self.amount(7)

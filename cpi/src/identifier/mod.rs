@@ -1,4 +1,4 @@
-//! The Computing Power Identifier: text form, check characters, identity, binary form.
+//! The Computing Power Identifier: text form, check characters, identity.
 //!
 //! The format is `cpi:1:X.Y.Y'/Z~extensions~check`. X gives the resource's owner and location, Y describes what it
 //! offers, Y' describes one of its servers, and Z is the path to a node or chip. See `docs/reference/identifiers.md` for the
@@ -6,7 +6,6 @@
 //! exist.
 
 mod amount;
-mod binary;
 mod build;
 mod canonical;
 mod check;
@@ -20,7 +19,6 @@ mod relay;
 mod scan;
 
 pub use amount::{Amount, Capacity, Unit};
-pub use binary::{BINARY_BYTES_MAX, BinaryError};
 pub use build::{ChipQuantity, CpiFields, PathFields};
 pub use cpi::{Cpi, CpiPath};
 pub use error::{CpiError, CpiErrorKind};

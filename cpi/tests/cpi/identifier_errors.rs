@@ -161,8 +161,6 @@ fn a_release_only_appends() {
     assert!(first.follows(&second).is_err(), "an older number");
     let cpi = first.decode(DALIAN, None).unwrap();
     assert_eq!(second.decode(DALIAN, None).unwrap(), cpi, "old identifiers resolve after a new release");
-    let binary = cpi.to_binary(&first);
-    assert_eq!(Cpi::from_binary(&binary, &second).unwrap(), cpi, "and their binary forms too");
     let mut moved = next.clone();
     moved.chips.swap(0, 1);
     let error = Dictionary::from_document(moved).unwrap().follows(&first).unwrap_err();

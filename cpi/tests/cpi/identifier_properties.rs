@@ -2,7 +2,6 @@
 //! text.
 
 use crate::common::Generator;
-use cpi::dictionary::Dictionary;
 use cpi::identifier::{Cpi, CpiFields};
 use proptest::prelude::*;
 
@@ -11,11 +10,9 @@ const IDENTIFIERS: u64 = 1_000_000;
 
 #[test]
 fn a_million_identifiers_round_trip() {
-    let dictionary = Dictionary::first();
     let threads = 4;
     std::thread::scope(|scope| {
         for thread in 0..threads {
-            let dictionary = &dictionary;
             scope.spawn(move || {
                 let mut generator = Generator::new(thread);
                 for at in 0..IDENTIFIERS / threads {
@@ -25,8 +22,6 @@ fn a_million_identifiers_round_trip() {
                     let again = Cpi::parse(cpi.as_str()).unwrap();
                     assert_eq!(again.to_string(), cpi.as_str());
                     if at % 16 == 0 {
-                        let binary = cpi.to_binary(dictionary);
-                        assert_eq!(Cpi::from_binary(&binary, dictionary).unwrap(), cpi);
                         assert_eq!(Cpi::parse(&cpi.as_str().to_lowercase()).unwrap(), cpi);
                         assert_eq!(again.stable_key(), cpi.stable_key());
                     }
@@ -95,7 +90,6 @@ proptest! {
     #[test]
     fn arbitrary_octets_never_panic(octets in proptest::collection::vec(any::<u8>(), 0..600)) {
         let _ = Cpi::parse_octets(&octets);
-        let _ = Cpi::from_binary(&octets, &Dictionary::first());
         let _ = cpi::identifier::Relayed::parse(&String::from_utf8_lossy(&octets));
     }
 
@@ -107,21 +101,6 @@ proptest! {
         octets[at] = octet;
         if let Ok(parsed) = Cpi::parse_octets(&octets) {
             prop_assert_eq!(parsed, cpi);
-        }
-    }
-
-    #[test]
-    fn corrupt_binary_forms_never_decode_as_another_identifier(seed in any::<u64>(), at in 3usize..256, bit in 0u8..8) {
-        let dictionary = Dictionary::first();
-        let cpi = Cpi::seal(&Generator::new(seed).parts().body()).unwrap();
-        let mut binary = cpi.to_binary(&dictionary);
-        let at = 2 + at % (binary.len() - 2);
-        binary[at] ^= 1 << bit;
-        if let Ok(read) = Cpi::from_binary(&binary, &dictionary) {
-            prop_assert_eq!(read, cpi);
-        }
-        for end in 0..binary.len() {
-            let _ = Cpi::from_binary(&binary[..end], &dictionary);
         }
     }
 

@@ -40,23 +40,3 @@ fn documented_errors_match_actual_errors() {
     let error = cpi::filter::Filter::parse("city = G110100 and fp16_plops >= 1").expect_err("an unknown field");
     assert!(page("filters.md").contains(&error.to_string()), "docs/reference/filters.md lacks: {error}");
 }
-
-#[test]
-fn documented_binary_size_matches_actual_size() {
-    let dictionary = cpi::dictionary::Dictionary::first();
-    let vectors: serde_json::Value =
-        serde_json::from_str(include_str!("../golden/identifiers.json")).expect("the vectors are JSON");
-    let shares: Vec<usize> = vectors
-        .as_array()
-        .expect("a list of vectors")
-        .iter()
-        .map(|vector| {
-            let text = vector["cpi"].as_str().expect("a vector has its text");
-            let cpi = cpi::identifier::Cpi::parse(text).expect("a vector is valid");
-            (cpi.to_binary(&dictionary).len() * 100).div_ceil(text.len())
-        })
-        .collect();
-    let (least, most) = (shares.iter().min().expect("five"), shares.iter().max().expect("five"));
-    let stated = format!("{least} to {most} %");
-    assert!(page("identifiers.md").contains(&stated), "docs/reference/identifiers.md lacks: {stated}");
-}

@@ -68,9 +68,6 @@ fn the_vectors_decode_and_their_capacities_agree() {
             "{text}: {:?}",
             description.capabilities.capacity_check
         );
-        let cpi = dictionary.decode(text, None).unwrap();
-        let binary = cpi.to_binary(&dictionary);
-        assert_eq!(cpi::identifier::Cpi::from_binary(&binary, &dictionary).unwrap(), cpi);
-        assert!(binary.len() * 100 <= text.len() * 52, "{} of {} octets", binary.len(), text.len());
+        dictionary.decode(text, None).unwrap();
     }
 }

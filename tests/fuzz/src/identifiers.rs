@@ -1,7 +1,6 @@
-//! The text and binary forms of an identifier.
+//! The text form of an identifier.
 
 use crate::Target;
-use cpi::dictionary::Dictionary;
 use cpi::identifier::{Cpi, Relayed};
 
 /// The five test vectors from the identifier specification.
@@ -21,13 +20,6 @@ pub(crate) const TEXT: Target = Target {
     check: text,
 };
 
-pub(crate) const BINARY: Target = Target {
-    name: "binary",
-    seeds: || VECTORS.map(|text| Cpi::parse(text).expect("a vector").to_binary(&Dictionary::first())).into(),
-    words: "",
-    check: |input| Cpi::from_binary(input, &Dictionary::first()).inspect(round_trips).is_ok(),
-};
-
 /// A parsed identifier is canonical, has a stable key, and round-trips.
 fn text(input: &[u8]) -> bool {
     if let Ok(text) = str::from_utf8(input) {
@@ -44,6 +36,4 @@ fn round_trips(cpi: &Cpi) {
     let again = Cpi::parse(cpi.as_str()).expect("its own text");
     assert_eq!((&again, again.as_str(), again.stable_key()), (cpi, cpi.as_str(), cpi.stable_key()));
     assert!(cpi.as_str().starts_with("cpi:"), "{}", cpi.as_str());
-    let dictionary = Dictionary::first();
-    assert_eq!(Cpi::from_binary(&cpi.to_binary(&dictionary), &dictionary).as_ref(), Ok(cpi));
 }

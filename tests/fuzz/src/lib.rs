@@ -44,7 +44,6 @@ pub struct Target {
 /// All targets.
 pub const TARGETS: &[Target] = &[
     identifiers::TEXT,
-    identifiers::BINARY,
     wire::CODEC,
     wire::ENVELOPE,
     documents::TASK,

@@ -11,8 +11,7 @@ use adapter_contract::contract::{
 use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{
-    Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceState,
-    ResourceTag,
+    Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceTag,
 };
 use adapter_contract::sync::lock;
 use async_trait::async_trait;
@@ -139,14 +138,6 @@ impl FakeAdapter {
     /// How many runs were started in all.
     pub fn submitted(&self) -> u64 {
         self.inner.runs.submitted.load(Ordering::Relaxed)
-    }
-
-    /// Marks a machine as failed, like a platform that accepts a request and then finds no host.
-    pub fn fail_machine(&self, tag: ResourceTag, code: ReasonCode) -> Result<Resource, AdapterError> {
-        self.machines().change(tag, |made, _| {
-            made.state = ResourceState::Failed(code.into());
-            Ok(())
-        })
     }
 
     fn machines(&self) -> &Machines {

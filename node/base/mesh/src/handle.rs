@@ -192,14 +192,6 @@ impl MeshHandle {
         self.core.link(of).ok()?.with_state(|state| state.round_trips.minimum())
     }
 
-    /// The 99th percentile of the last round trips to `of`.
-    pub fn rtt_p99(&self, of: MemberId) -> Option<Duration> {
-        if of == self.core.me {
-            return Some(Duration::ZERO);
-        }
-        self.core.link(of).ok()?.with_state(|state| state.round_trips.p99())
-    }
-
     /// Subscribes to connects and disconnects. A receiver that lags by more than 1,024 events should read
     /// [`Self::peers`] again.
     pub fn events(&self) -> broadcast::Receiver<PeerEvent> {

@@ -47,11 +47,6 @@ pub const QUEUED_TASK: u8 = b't';
 /// In [`REPORT_QUEUE`], the prefix of a row of changed receipts.
 pub const QUEUED_RECEIPTS: u8 = b'r';
 
-/// The range of a project's keys in [`PROJECT_SECRETS`]. A key is the start of the range and the secret's name.
-pub fn secrets_of(project: &str) -> std::ops::Range<Vec<u8>> {
-    [project.as_bytes(), &[0]].concat()..[project.as_bytes(), &[1]].concat()
-}
-
 /// The name of a table in messages and metrics.
 pub fn name(table: Table) -> &'static str {
     ALL.iter().find(|(_, id)| *id == table).map_or("UNKNOWN", |(name, _)| name)
@@ -247,7 +242,7 @@ tables! {
     QUEUE_HISTORY = 0x85, Omitted(History);
 
     // node-secrets
-    /// Projects' secrets, encrypted with the vault's key. See [`secrets_of`].
+    /// Projects' secrets, encrypted with the vault's key. A key is the project, a zero byte and the secret's name.
     PROJECT_SECRETS = b'z';
 
     // node-models

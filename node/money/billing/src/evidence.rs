@@ -1,8 +1,6 @@
 //! What billing contributes to credit scores: disputed receipts and statements, and overdue invoices.
 
 use crate::inbox::now;
-use consensus_base::codec;
-use consensus_base::codec::{CodecError, FRAME_BYTES_MAX};
 use consensus_base::time::Timestamp;
 use consensus_billing::Dispute;
 use consensus_billing::receipt::Ground;
@@ -23,11 +21,6 @@ pub fn enqueue(batch: &mut RecordBatch, evidence: &[Evidence]) {
     for row in evidence.chunks(ROW_ITEMS_MAX) {
         QUEUE.put(batch, &(now(), row[0].id.0.to_vec()), &row.to_vec());
     }
-}
-
-/// Decodes a row that [`enqueue`] wrote.
-pub fn decode_queued(row: &[u8]) -> Result<Vec<Evidence>, CodecError> {
-    codec::decode(VERSION, row, FRAME_BYTES_MAX)
 }
 
 /// A correction that awaits approval is not a fault, and a lost run has already counted as a failure.

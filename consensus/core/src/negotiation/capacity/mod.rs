@@ -13,7 +13,7 @@ pub use chips::ChipSet;
 pub use gang::{Seat, Seats};
 
 use super::message::ClassUpdate;
-use super::shape::{BestPlace, Shape};
+use super::shape::Shape;
 use super::target::Target;
 use crate::catalogue::ShapePlace;
 use class::ClassCapacity;
@@ -119,11 +119,6 @@ impl CapacityTable {
     /// Whether any server has chips.
     pub fn has_chips(&self) -> bool {
         self.pools.iter().any(|pool| pool.spec.classes.iter().any(|class| class.per_server.chip_milli > 0))
-    }
-
-    /// The best placement for each shape as in a digest, where class 255 stands for all later ones too.
-    pub fn best_places(&self) -> Vec<(Shape, Option<BestPlace>)> {
-        self.shape_places().into_iter().map(|(shape, best)| (shape, best.map(ShapePlace::narrow))).collect()
     }
 
     /// The best placement for each shape, most requested first. Classes are numbered across all pools; cordoned pools

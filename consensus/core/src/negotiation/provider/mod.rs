@@ -365,13 +365,6 @@ impl Provider {
         self.leases_of_pool.get(&pool).copied().unwrap_or(0)
     }
 
-    /// The number of tasks committed to a pool that are still staging or queued in the backend.
-    pub fn waiting_of(&self, pool: u16) -> u32 {
-        let waits = |lease: &&Lease| lease.record.phase != LeasePhase::Ended && !lease.running;
-        let here = self.leases.values().filter(|lease| lease.slot.is_some_and(|slot| slot.pool == pool));
-        here.filter(waits).count() as u32
-    }
-
     /// Checks that the capacity table matches the holds, leases and external usage, so nothing is overcommitted.
     pub fn is_sound(&self) -> bool {
         let mut taken: BTreeMap<(u16, u16), Quantity> = BTreeMap::new();

@@ -112,17 +112,8 @@ impl Provider {
         &self.declared
     }
 
-    /// The unit prices of a pool for this region's own use without a known end: the highest of each in the next 31 days.
-    pub fn open_ended_price(&self, pool: &PoolSpec, from: Timestamp) -> PriceList {
-        let classes =
-            pool.classes.iter().map(|class| self.open_ended_class_price(pool, &class.name, &class.per_server, from));
-        let prices: Vec<_> = classes.map(|price| ClassPrice::from(&price)).collect();
-        let highest = highest_units(&prices).map(|units| PriceList { currency: pool.price.currency.clone(), ..units });
-        highest.unwrap_or_else(|| self.open_ended_class_price(pool, "", &Quantity::default(), from))
-    }
-
-    /// Like [`Self::open_ended_price`], for one class. A server's price is divided between the units of the resource of
-    /// which `need` takes the largest share.
+    /// The unit prices of a class for this region's own use without a known end: the highest of each in the next 31
+    /// days. A server's price is divided between the units of the resource of which `need` takes the largest share.
     pub fn open_ended_class_price(&self, pool: &PoolSpec, class: &str, need: &Quantity, from: Timestamp) -> PriceList {
         let none = Quantity::default();
         let server =

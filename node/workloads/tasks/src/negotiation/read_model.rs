@@ -447,11 +447,6 @@ impl TaskReadModel {
         self.write().asked.entry(task).or_default().insert(member);
     }
 
-    /// Forgets which members were asked about a task that was never created.
-    pub fn forget_asked(&self, task: TaskId) {
-        self.write().asked.remove(&task);
-    }
-
     /// Whether `member` is the task's origin, custodian or provider, or was asked to commit to it.
     pub fn takes_part(&self, member: MemberId, task: TaskId) -> bool {
         if self.read().asked.get(&task).is_some_and(|members| members.contains(&member)) {
