@@ -50,6 +50,7 @@ jobs:
           - fuzz MINUTES=5
           - upgrade-test
           - test-busy
+          - bench-timings
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     steps:
