@@ -4,6 +4,8 @@
 //! program is changing, so every path is opened relative to a descriptor and the kernel never follows a link
 //! (`tree`). All calls block.
 
+#[cfg(target_os = "linux")]
+mod additions;
 mod attributes;
 #[cfg(any(windows, test))]
 #[cfg_attr(test, allow(dead_code, reason = "on Linux, only its own tests use it"))]
@@ -23,6 +25,8 @@ mod unpack;
 #[cfg(unix)]
 mod writing;
 
+#[cfg(target_os = "linux")]
+pub(crate) use additions::{link_additions, unpack_observed};
 pub use attributes::Attributes;
 pub(crate) use attributes::{data_blocks, have_same_content};
 #[cfg(target_os = "linux")]
@@ -34,6 +38,8 @@ pub use merge::Merge;
 pub use pack::{Packed, Skipped, pack};
 #[cfg(target_os = "linux")]
 pub(crate) use pack::{Packer, to_file};
+#[cfg(target_os = "linux")]
+pub(crate) use unpack::Addition;
 pub use unpack::unpack_stream;
 pub use unpack::{UnpackOptions, Unpacked, is_safe_link, move_file, place_file, unpack, unpack_only, unpack_read_only};
 

@@ -4,8 +4,12 @@
 //! Source: Xia et al., "The Design of Fast Content-Defined Chunking for Data Deduplication Based Storage Systems",
 //! IEEE TPDS 2020.
 
+use crate::buffers;
+use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use fastcdc::v2020::FastCDC;
+use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
 use std::io;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
@@ -77,7 +81,7 @@ impl Chunk {
 pub struct ChunkListError(String);
 
 /// The chunks of some content, in order, as they are stored and sent.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkList(Vec<u8>);
 
 impl ChunkList {
@@ -110,6 +114,11 @@ impl ChunkList {
     /// A list of `chunks`, which may be shorter than [`Self::parse`] allows.
     pub fn of(chunks: &[Chunk]) -> Self {
         Self(chunks.iter().flat_map(|chunk| chunk.to_entry()).collect())
+    }
+
+    fn add(&mut self, chunk: &[u8]) -> Result<(), Infallible> {
+        self.0.extend_from_slice(&Chunk::of(chunk).to_entry());
+        Ok(())
     }
 
     /// The *list name* of content that has these chunks, and whose SHA-256 is stated to be `sha256`.
@@ -149,54 +158,73 @@ impl ChunkList {
     }
 }
 
-/// Builds the [`ChunkList`] of what is written to it.
+/// Content that waits to be cut. Whoever cuts chunks uses this, so all get the same boundaries.
 #[derive(Debug)]
-pub struct Chunker {
+pub(crate) struct Uncut {
     average_bytes: usize,
-    buffer: Vec<u8>,
-    list: ChunkList,
+    pub bytes: Vec<u8>,
 }
 
-impl Default for Chunker {
+impl Default for Uncut {
     fn default() -> Self {
-        Self::with_average(AVERAGE_BYTES)
+        Self { average_bytes: AVERAGE_BYTES, bytes: Vec::new() }
     }
+}
+
+impl Uncut {
+    /// It is cut once it has this much.
+    pub const FULL_BYTES: usize = 3 * CHUNK_BYTES_MAX;
+
+    /// Appends content, and passes each chunk whose end is certain to `emit`.
+    pub fn append<E>(&mut self, bytes: &[u8], emit: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        for part in bytes.chunks(CHUNK_BYTES_MAX) {
+            self.bytes.extend_from_slice(part);
+            if self.bytes.len() >= Self::FULL_BYTES {
+                self.cut(CHUNK_BYTES_MAX, emit)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Cuts chunks until at most `kept` bytes are left.
+    pub fn cut<E>(&mut self, kept: usize, emit: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        let boundaries = FastCDC::new(&self.bytes, CHUNK_BYTES_MIN, self.average_bytes, CHUNK_BYTES_MAX);
+        let mut at = 0;
+        while self.bytes.len() - at > kept {
+            let (_, end) = boundaries.cut(at, self.bytes.len() - at);
+            emit(&self.bytes[at..end])?;
+            at = end;
+        }
+
+        self.bytes.copy_within(at.., 0);
+        self.bytes.truncate(self.bytes.len() - at);
+        Ok(())
+    }
+}
+
+/// Builds the [`ChunkList`] of what is written to it.
+#[derive(Debug, Default)]
+pub struct Chunker {
+    uncut: Uncut,
+    list: ChunkList,
 }
 
 impl Chunker {
     /// Aims at chunks of `bytes`, within the limits. Lists made with different averages share few chunks.
     pub fn with_average(bytes: usize) -> Self {
         let average_bytes = bytes.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX).next_power_of_two();
-        Self { average_bytes, buffer: Vec::new(), list: ChunkList::default() }
+        Self { uncut: Uncut { average_bytes, bytes: Vec::new() }, list: ChunkList::default() }
     }
 
     /// Appends content.
     pub fn update(&mut self, bytes: &[u8]) {
-        for part in bytes.chunks(CHUNK_BYTES_MAX) {
-            self.buffer.extend_from_slice(part);
-            if self.buffer.len() >= 3 * CHUNK_BYTES_MAX {
-                self.cut(CHUNK_BYTES_MAX);
-            }
-        }
+        let Ok(()) = self.uncut.append(bytes, &mut |chunk| self.list.add(chunk));
     }
 
     /// Ends the content.
     pub fn finish(mut self) -> ChunkList {
-        self.cut(0);
+        let Ok(()) = self.uncut.cut(0, &mut |chunk| self.list.add(chunk));
         self.list
-    }
-
-    /// Cuts chunks until at most `kept` bytes are left.
-    fn cut(&mut self, kept: usize) {
-        let (cutter, mut at) = (FastCDC::new(&self.buffer, CHUNK_BYTES_MIN, self.average_bytes, CHUNK_BYTES_MAX), 0);
-        while self.buffer.len() - at > kept {
-            let (_, end) = cutter.cut(at, self.buffer.len() - at);
-            self.list.0.extend_from_slice(&Chunk::of(&self.buffer[at..end]).to_entry());
-            at = end;
-        }
-        let left = self.buffer.len() - at;
-        self.buffer.copy_within(at.., 0);
-        self.buffer.truncate(left);
     }
 }
 
@@ -214,23 +242,28 @@ impl io::Write for Chunker {
 /// Computes a chunk list on a second thread, once the content is known to be large.
 #[derive(Debug, Default)]
 pub struct BackgroundChunker {
-    start: Vec<u8>,
-    thread: Option<(mpsc::SyncSender<Vec<u8>>, JoinHandle<ChunkList>)>,
+    /// The writes before the thread has started.
+    start: Vec<Bytes>,
+    start_bytes: u64,
+    thread: Option<(mpsc::SyncSender<Bytes>, JoinHandle<ChunkList>)>,
 }
 
 impl BackgroundChunker {
     /// Appends content. Blocking.
     pub fn update(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let bytes = buffers::share(buffers::copy_of(bytes));
         if let Some((writes, _)) = &self.thread {
-            return writes.send(bytes.to_vec()).map_err(io::Error::other);
+            return writes.send(bytes).map_err(io::Error::other);
         }
-        self.start.extend_from_slice(bytes);
-        if self.start.len() as u64 >= CHUNKED_BYTES_MIN {
-            let (writes, received) = mpsc::sync_channel::<Vec<u8>>(WRITES_WAITING);
+
+        self.start_bytes += bytes.len() as u64;
+        self.start.push(bytes);
+        if self.start_bytes >= CHUNKED_BYTES_MIN {
+            let (writes, received) = mpsc::sync_channel::<Bytes>(WRITES_WAITING);
             let start = std::mem::take(&mut self.start);
             let thread = std::thread::Builder::new().spawn(move || {
                 let mut chunker = Chunker::default();
-                std::iter::once(start).chain(received).for_each(|bytes| chunker.update(&bytes));
+                start.into_iter().chain(received).for_each(|bytes| chunker.update(&bytes));
                 chunker.finish()
             })?;
             self.thread = Some((writes, thread));

@@ -58,6 +58,13 @@ fn has_key_header(path: &Path, size_bytes: usize) -> io::Result<bool> {
     let mut bytes = vec![0; size_bytes.min(HEAD_BYTES)];
     file.read_exact(&mut bytes)?;
 
+    // Decoding takes longer than reading. A key begins with its mark, a comment, white space or a byte order mark.
+    let has_key_name = path.extension().is_some_and(|end| end == "pem" || end == "key");
+    let may_be_key = matches!(bytes[0], b'-' | b'{' | b'P' | b'A' | b'#' | b'\t'..=b'\r' | b' ' | 0xc2 | 0xe1..=0xe3 | 0xef | 0xfe..);
+    if !may_be_key && !has_key_name {
+        return Ok(false);
+    }
+
     let head = encoding_rs::UTF_8.decode(&bytes).0;
     let first = head.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#')).unwrap_or_default();
     if KEY_STARTS.iter().any(|start| first.starts_with(start)) {
@@ -68,7 +75,7 @@ fn has_key_header(path: &Path, size_bytes: usize) -> io::Result<bool> {
         let value = head.split_once("\"private_key\":").map(|(_, value)| value.trim_start());
         return Ok(value.is_some_and(|value| value.starts_with("\"-----BEGIN ")));
     }
-    if !first.starts_with("----") && !path.extension().is_some_and(|end| end == "pem" || end == "key") {
+    if !first.starts_with("----") && !has_key_name {
         return Ok(false);
     }
 

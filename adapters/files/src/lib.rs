@@ -2,6 +2,7 @@
 //! and logs. For other systems than Linux, only the parts that the client needs are built.
 
 pub mod archive;
+pub mod buffers;
 #[cfg(target_os = "linux")]
 pub mod cache;
 #[cfg(target_os = "linux")]

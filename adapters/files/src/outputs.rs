@@ -4,6 +4,7 @@
 mod ending;
 pub mod gang;
 pub(crate) mod inputs;
+mod layer;
 mod left_behind;
 mod names;
 mod packing;
@@ -14,6 +15,7 @@ mod tests;
 
 pub use cpi::outcome::{executable_marker, executable_outputs};
 pub use ending::{Ending, write_report};
+pub use layer::Layers;
 pub use names::{archive_folder, archive_name, archived_output, is_archive, is_result_of};
 pub use temporary::TemporaryFolder;
 
@@ -50,13 +52,6 @@ pub struct Collected {
     pub failure: Option<Reason>,
     /// One line for everything that exists and is not returned. The caller appends them to the run's standard error.
     pub warnings: Vec<String>,
-}
-
-impl Collected {
-    /// The warnings as lines of a log.
-    pub fn log_lines(&self) -> String {
-        self.warnings.iter().map(|warning| format!("[causeway: {warning}]\n")).collect()
-    }
 }
 
 /// Finds and hashes `wanted` in `work`. Archives are written to the folder `archives`, which is created if necessary

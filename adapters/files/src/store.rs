@@ -11,7 +11,7 @@ mod writer;
 pub use crate::chunks::Chunk;
 pub use crate::folder::Hasher;
 pub use crate::tree::{Content, Entry, FolderManifest, MANIFEST_BYTES_MAX, decode_chunks, encode_chunks};
-pub use cipher::{ChunkKey, OBJECT_OVERHEAD_BYTES, chunk_buffer};
+pub use cipher::{ChunkKey, OBJECT_OVERHEAD_BYTES};
 pub use read_error::{ReadError, ReadFault};
 pub use reader::read_archive;
 pub use writer::{Cutter, FolderWriter, cut};
@@ -66,6 +66,11 @@ pub trait RunStore: ChunkSink + ChunkSource + Send + Debug {
     /// Returns those of `chunks` that must be sent, and reserves space for all of them or fails. The others are kept
     /// until they are committed. After a restart of the node, chunks that were not committed must be offered again.
     fn offer(&self, chunks: &[Chunk]) -> io::Result<Vec<Chunk>>;
+
+    /// Like `put`. The chunk is encrypted where it is.
+    fn put_owned(&self, chunk: &Chunk, bytes: Vec<u8>) -> io::Result<()> {
+        self.put(chunk, &bytes)
+    }
 
     /// Where to write each chunk, or `None` to use `put`.
     fn upload_addresses(&self, chunks: &[Chunk]) -> io::Result<Vec<Option<Direct>>>;

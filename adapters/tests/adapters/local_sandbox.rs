@@ -32,6 +32,7 @@ macro_rules! for_both_users {
     )*};
 }
 
+mod arrays;
 mod environment;
 mod guests;
 mod jobs;

@@ -10,7 +10,7 @@ use super::launcher::Launcher;
 use super::prepare::{check, check_options, disk_error, remove_tree};
 use super::supervisor::LaunchHello;
 use super::uids::UidPool;
-use super::{Network, Warning, folder, mounts, own_network, secrets, shared, shutdown, space, uids};
+use super::{Network, Warning, folder, mounts, own_network, secrets, shared, shared_inputs, shutdown, space, uids};
 use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
@@ -130,6 +130,7 @@ impl LocalAdapter {
                 exports: Default::default(),
                 space: space::Space::open(&config.runs_dir),
                 cache,
+                shared_inputs: Default::default(),
                 disk,
                 check: OperatorCheck::new(&config.accelerators.devices, &config.runs_dir),
                 accelerators,
@@ -154,6 +155,7 @@ impl LocalAdapter {
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(granting));
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(space::keep_headroom(Arc::clone(&inner))));
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(Arc::clone(&inner.resume).keep_swept()));
+            tokio::spawn(cancelled.clone().run_until_cancelled_owned(shared_inputs::keep_swept(Arc::clone(&inner))));
             inner.start_due_check();
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(Arc::clone(&inner).keep_checked()));
             if inner.cache.is_some() {

@@ -18,6 +18,7 @@
 //!   outputs/           archives and spools of outputs
 //!   image.json overlay/  the id of the run's image, and its changes to it
 //!   layers/            what it has written beside its datasets and models
+//!   inputs             a link to the inputs of its array, if `work` is an overlay of those
 //!   exit.json          the result; written once, by rename
 //!   work/ tmp/ var-tmp/  owned by the run
 //! ```
@@ -42,6 +43,7 @@ pub(crate) const RENEWED: &str = "renewed";
 pub(crate) const INTERRUPTED: &str = "interrupted";
 pub(crate) const EXIT: &str = "exit.json";
 pub(crate) const WORK: &str = "work";
+pub(crate) const INPUTS: &str = "inputs";
 pub(crate) const TMP: &str = "tmp";
 pub(crate) const VAR_TMP: &str = "var-tmp";
 pub(crate) const OUTPUTS: &str = "outputs";

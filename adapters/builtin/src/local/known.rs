@@ -58,6 +58,7 @@ pub(super) struct Runs {
     pub(super) disk: DiskCheck,
     pub(super) check: super::check::OperatorCheck,
     pub(super) cache: Option<super::mounts::OwnCache>,
+    pub(super) shared_inputs: super::shared_inputs::SharedInputs,
     pub(super) engine: EngineState,
     pub(super) launcher: Launcher,
     pub(super) hello: Mutex<Result<LaunchHello, String>>,
@@ -79,7 +80,7 @@ impl Runs {
             if !entry.file_type()?.is_dir() || name == folder::ETC || name == IMAGES || name == super::mounts::CACHE {
                 continue;
             }
-            if name == super::volumes::VOLUMES || name == super::chunks::RESUME {
+            if [super::volumes::VOLUMES, super::chunks::RESUME, super::shared_inputs::SHARED_INPUTS].contains(&&*name) {
                 continue;
             }
             // Partly created or partly removed when the node died, or not yet on the disk at a power cut.
@@ -275,7 +276,13 @@ impl Runs {
         let draft = self.config.runs_dir.join(format!(".{name}.draft"));
         let _claim = self.space.admit(&draft, &request, &options)?;
         let staged = self.resume.staged(&request.key);
-        let sources = Sources { staged: &staged, shared_dir: self.config.shared_dir.as_deref() };
+
+        let can_share = uid.is_some() && lock(&self.hello).as_ref().is_ok_and(|hello| hello.shares_inputs);
+        let inputs =
+            if can_share { self.shared_inputs.obtain(&self.config.runs_dir, &request, &options)? } else { None };
+
+        let sources =
+            Sources { staged: &staged, shared_dir: self.config.shared_dir.as_deref(), inputs: inputs.as_deref() };
         let made = fill(&draft, sources, request, options, uid, grant, network).and_then(|()| {
             std::fs::rename(&draft, self.folder(name).0).map_err(|error| disk_error("the run's folder", &error))
         });

@@ -38,6 +38,7 @@ mod program;
 mod rank_warning;
 mod secrets;
 mod shared;
+mod shared_inputs;
 pub mod shutdown;
 mod software;
 mod space;

@@ -1,6 +1,7 @@
 //! Validates a request and populates the run's folder before anything runs.
 
 use super::folder::RunRecord;
+use super::shared_inputs::SharedCopy;
 use super::{clock, folder, inputs, shared};
 use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::job::RunOptions;
@@ -21,6 +22,8 @@ pub(super) struct Sources<'a> {
     /// Has the run's checkpoint, if that is restored from chunks.
     pub staged: &'a Path,
     pub shared_dir: Option<&'a Path>,
+    /// Its inputs, if they are unpacked already.
+    pub inputs: Option<&'a SharedCopy>,
 }
 
 pub(super) fn fill(
@@ -53,31 +56,27 @@ pub(super) fn fill(
         made.and_then(|()| std::fs::set_permissions(&tmp, std::fs::Permissions::from_mode(0o1777)))
             .map_err(disk("the run's folder"))?;
     }
-    for input in
-        request.inputs.iter().filter(|input| options.archives.iter().all(|archive| archive.input != input.path))
-    {
-        inputs::place(&work, input, uid, &options)?;
-    }
-    let mut unpacked_bytes = 0;
-    for archive in &options.archives {
-        if let Some(input) = request.inputs.iter().find(|input| input.path == archive.input) {
-            adapter_files::checkpoint::clear_for_restore(&work, archive).map_err(inputs::archive_failure)?;
-            unpacked_bytes += if adapter_files::checkpoint::restored_in_chunks(archive, &input.source).is_some() {
-                let adopted = adapter_files::delivery::restore::adopt(staged, &work, &archive.into, draft, uid);
-                adopted.map_err(disk("the restored checkpoint"))?
-            } else {
-                inputs::unpack(&work, input, &archive.into, uid)?
-            };
-        }
-    }
+
     let outputs =
         request.outputs.iter().map(|output| &output.path).chain(options.uploads.iter().map(|upload| &upload.path));
     let parents = outputs.filter_map(|path| Path::new(path).parent()?.to_str());
-    for path in parents.filter(|parent| !parent.is_empty() && !is_pattern(parent)) {
+    let parents = parents.filter(|parent| !parent.is_empty() && !is_pattern(parent));
+    let folders: Vec<&str> = parents.chain(request.volumes.iter().map(|volume| &*volume.path)).collect();
+
+    let fits = |copy: &&SharedCopy| {
+        let mount_points = options.mounts.iter().map(|mount| &*mount.path);
+        folders.iter().copied().chain(mount_points).all(|path| copy.allows_folder(path))
+    };
+    let unpacked_bytes = match sources.inputs.filter(fits) {
+        Some(copy) => {
+            std::os::unix::fs::symlink(&copy.path, draft.join(folder::INPUTS)).map_err(disk("the run's folder"))?;
+            copy.unpacked_bytes()
+        }
+        None => place_inputs(&work, Some(Restore { staged, run: draft }), &request, &options, uid)?,
+    };
+
+    for path in folders {
         inputs::make_folder(&work, path, uid)?;
-    }
-    for volume in &request.volumes {
-        inputs::make_folder(&work, &volume.path, uid)?;
     }
     for mount in &options.mounts {
         adapter_files::cache::mount_point(&work, &mount.path, uid).map_err(inputs::archive_failure)?;
@@ -102,7 +101,45 @@ pub(super) fn fill(
     folder::write_json(draft, folder::REQUEST, &record).map_err(disk("the run's request"))
 }
 
-fn make_dir(path: &Path, uid: Option<u32>) -> io::Result<()> {
+/// Where a checkpoint that was restored from chunks waits, and the folder of the run that gets it.
+#[derive(Clone, Copy)]
+pub(super) struct Restore<'a> {
+    staged: &'a Path,
+    run: &'a Path,
+}
+
+/// Puts a run's inputs into `work`. Returns the disk space that its unpacked archives take.
+pub(super) fn place_inputs(
+    work: &Path,
+    restore: Option<Restore<'_>>,
+    request: &RunRequest,
+    options: &RunOptions,
+    uid: Option<u32>,
+) -> Result<u64, AdapterError> {
+    for input in
+        request.inputs.iter().filter(|input| options.archives.iter().all(|archive| archive.input != input.path))
+    {
+        inputs::place(work, input, uid, options)?;
+    }
+
+    let mut unpacked_bytes = 0;
+    for archive in &options.archives {
+        let Some(input) = request.inputs.iter().find(|input| input.path == archive.input) else { continue };
+        adapter_files::checkpoint::clear_for_restore(work, archive).map_err(inputs::archive_failure)?;
+
+        let is_in_chunks = adapter_files::checkpoint::restored_in_chunks(archive, &input.source).is_some();
+        unpacked_bytes += match restore.filter(|_| is_in_chunks) {
+            Some(Restore { staged, run }) => {
+                let adopted = adapter_files::delivery::restore::adopt(staged, work, &archive.into, run, uid);
+                adopted.map_err(|error| disk_error("the restored checkpoint", &error))?
+            }
+            None => inputs::unpack(work, input, &archive.into, uid)?,
+        };
+    }
+    Ok(unpacked_bytes)
+}
+
+pub(super) fn make_dir(path: &Path, uid: Option<u32>) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     std::fs::DirBuilder::new().mode(0o700).create(path)?;
     if uid.is_some() {

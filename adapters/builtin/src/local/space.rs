@@ -119,7 +119,7 @@ fn used_bytes(run: &RunFolder) -> u64 {
     sample.and_then(|sample| sample.disk_bytes).unwrap_or(0)
 }
 
-fn open_runs(runs: &Runs) -> Vec<String> {
+pub(super) fn open_runs(runs: &Runs) -> Vec<String> {
     let known = lock(&runs.runs);
     known.iter().filter(|(_, run)| !matches!(run.state, RunState::Ended(_))).map(|(name, _)| name.clone()).collect()
 }

@@ -13,6 +13,7 @@ use super::writing::{set_mode, set_owner};
 use super::{ArchiveError, Attributes, HeaderLimit, Limits, Merge, data_blocks, have_same_content};
 use crate::folder::FileIndex;
 use crate::portable::{local_path, path_bytes};
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -47,6 +48,31 @@ pub struct Unpacked {
     /// Total length of the files.
     pub bytes: u64,
 }
+
+/// An entry that changes nothing which the folder has already. Its paths are relative to the folder.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Addition {
+    Folder(Vec<u8>),
+    File(Vec<u8>),
+    Link {
+        path: Vec<u8>,
+        target: Vec<u8>,
+    },
+    /// An entry that states the mode which an earlier file has anyway.
+    Mode {
+        path: Vec<u8>,
+        is_executable: bool,
+    },
+}
+
+impl Addition {
+    pub fn file(path: &Path) -> Self {
+        Self::File(path_bytes(path).into_owned())
+    }
+}
+
+/// Gets each entry: an [`Addition`], or `None` for any other entry, before that takes effect. An error ends the unpacking.
+pub type Observer<'a> = &'a mut dyn FnMut(Option<Addition>) -> Result<(), ArchiveError>;
 
 /// Whether a link to `target`, with `depth` real folders between it and the root, stays below the root.
 pub fn is_safe_link(target: &Path, depth: usize) -> bool {
@@ -127,6 +153,23 @@ pub(super) fn extract(
         let target = entry.link_name_bytes().unwrap_or_default().into_owned();
         let mtime = entry.header().mtime().unwrap_or(0);
         let stamp = Stamp { mode, mtime, attributes: Attributes::of_header(entry.header()) };
+
+        #[cfg(target_os = "linux")]
+        {
+            let has_attributes = stamp.attributes.is_some();
+            let observed = super::additions::ObservedEntry {
+                kind: entry_type,
+                path: &path,
+                target: &target,
+                mode,
+                has_attributes,
+            };
+            if writer.observe(&observed)? {
+                limit.allow_headers();
+                continue;
+            }
+        }
+
         match entry_type {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 limit.allow_content(&entry);
@@ -190,7 +233,7 @@ pub fn move_file(
 }
 
 /// The local form of `path`, without `.` components, if it is relative and has no `..`.
-fn inside(path: &[u8]) -> Result<PathBuf, ArchiveError> {
+pub(super) fn inside(path: &[u8]) -> Result<PathBuf, ArchiveError> {
     let path = local_path(path);
     let name = |part| match part {
         Component::Normal(name) => Ok(name),
@@ -223,6 +266,7 @@ pub(super) struct Writer<'a> {
     options: &'a UnpackOptions,
     /// See [`unpack_read_only`].
     is_read_only: bool,
+    pub(super) observer: Option<Observer<'a>>,
     /// See [`unpack_stream`].
     hole_bytes_left: u64,
     /// The folder of the previous entry, which is usually that of the next.
@@ -245,13 +289,24 @@ impl<'a> Writer<'a> {
             root_path: root.to_owned(),
             options,
             is_read_only: false,
+            observer: None,
             hole_bytes_left: u64::MAX,
             last: None,
-            buffer: vec![0; BUFFER_BYTES],
+            buffer: Vec::new(),
             entries: 0,
             implied_folders: 0,
             linked: HashMap::new(),
         })
+    }
+
+    /// A writer like that of [`unpack_read_only`], with an `observer`.
+    #[cfg(target_os = "linux")]
+    pub fn observed(root: &Path, options: &'a UnpackOptions, observer: Observer<'a>) -> Result<Self, ArchiveError> {
+        Ok(Self { is_read_only: true, observer: Some(observer), ..Self::open(root, options, None)? })
+    }
+
+    pub fn report(&mut self, entry: Option<Addition>) -> Result<(), ArchiveError> {
+        self.observer.as_mut().map_or(Ok(()), |observer| observer(entry))
     }
 
     pub fn place(&mut self, path: &str, mode: u32, content: &mut dyn Read) -> Result<u64, ArchiveError> {
@@ -364,13 +419,13 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn parent_of<'p>(&mut self, path: &'p Path) -> Result<(Folder, &'p OsStr), ArchiveError> {
+    pub fn parent_of<'p>(&mut self, path: &'p Path) -> Result<(Folder, &'p OsStr), ArchiveError> {
         let (parent, name) =
             path.parent().zip(path.file_name()).ok_or_else(|| ArchiveError::io(path, io::ErrorKind::IsADirectory))?;
         Ok((self.folder(parent)?, name))
     }
 
-    fn folder_entry(&mut self, path: &Path, mode: u32) -> Result<(), ArchiveError> {
+    pub fn folder_entry(&mut self, path: &Path, mode: u32) -> Result<(), ArchiveError> {
         let (parent, name) = self.parent_of(path)?;
         let mode = (mode & 0o777) | 0o700;
         let (folder, _) = self.subfolder(&parent, name, mode)?;
@@ -406,6 +461,13 @@ impl<'a> Writer<'a> {
             }
         };
         let mut file = opened.map_err(failed)?;
+        if self.observer.is_some() {
+            self.report(draft.is_none().then(|| Addition::file(path)))?;
+        }
+
+        if self.buffer.is_empty() {
+            self.buffer = vec![0; BUFFER_BYTES];
+        }
         let mut written = 0;
         loop {
             match content.read(&mut self.buffer) {
@@ -444,7 +506,7 @@ impl<'a> Writer<'a> {
         Ok(written)
     }
 
-    fn link(&mut self, path: &Path, target: &Path) -> Result<(), ArchiveError> {
+    pub fn link(&mut self, path: &Path, target: &Path) -> Result<(), ArchiveError> {
         let (parent, name) = self.parent_of(path)?;
         // The second check finds a way out through a link that no archive made.
         if !is_safe_link(target, parent.depth()) || matches!(parent.resolve(target), Err(ArchiveError::Unsafe { .. })) {

@@ -15,7 +15,7 @@ use std::time::SystemTime;
 const NAME: &str = "digests";
 
 /// Tells a file from one that an archive has put in its place.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Identity {
     inode: u64,
     size_bytes: u64,
@@ -30,19 +30,24 @@ impl Identity {
 
 /// By the files' paths in the folder.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct FileDigests(BTreeMap<String, (Identity, ContentDigest)>);
+pub(super) struct FileDigests(BTreeMap<String, (Identity, ContentDigest)>);
 
 impl FileDigests {
     /// Adds a file that was just written to `draft`.
-    pub fn add(&mut self, draft: &Path, path: &str, sha256: ContentDigest) {
+    pub(super) fn add(&mut self, draft: &Path, path: &str, sha256: ContentDigest) {
         let meta = draft.join(path).symlink_metadata().ok().filter(|meta| meta.len() >= LARGE_BYTES);
         if let Some(identity) = meta.as_ref().and_then(Identity::of) {
             self.0.insert(path.to_owned(), (identity, sha256));
         }
     }
 
+    /// Adds a file that is a link to the one at the same `path` of another folder.
+    pub(super) fn inherit(&mut self, other: &Self, path: &str) {
+        self.0.extend(other.0.get(path).map(|known| (path.to_owned(), known.clone())));
+    }
+
     /// Stores them for the folder that `draft` becomes. They are not synced: without them the files are hashed.
-    pub fn save(&self, draft: &Path) -> io::Result<()> {
+    pub(super) fn save(&self, draft: &Path) -> io::Result<()> {
         if self.0.is_empty() {
             return Ok(());
         }

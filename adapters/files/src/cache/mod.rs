@@ -10,8 +10,8 @@
 //! index/<name>.trash/      being deleted
 //! ```
 //!
-//! Folders of one *lineage*, such as the environments of a project, share their identical files as hard links. The
-//! newest counts those files, because it is usually evicted last.
+//! Folders of one *lineage*, such as the environments of a project or the versions of a dataset, share files as hard
+//! links. The newest counts those files, because it is usually evicted last.
 
 mod digests;
 mod filling;
@@ -20,11 +20,14 @@ mod listing;
 #[cfg(test)]
 mod tests;
 mod tree;
+#[cfg(test)]
+mod version_tests;
+mod versions;
 
-pub use digests::FileDigests;
 pub use filling::{Filling, StreamedParts};
 pub use listing::InputReader;
 pub use tree::{assemble, mount_point};
+pub use versions::{Base, BuildError, PartSource, build};
 
 use crate::space::{Claim, Ledger, NoSpace, Occupant};
 use adapter_contract::contract::RunKey;
@@ -317,6 +320,12 @@ impl FolderCache {
         Ok((draft, reservation))
     }
 
+    /// The folder from which the next of a `lineage` can be built.
+    pub fn base_of(&self, lineage: ContentDigest) -> Option<Base> {
+        let (key, folder) = lock(&self.state).latest_of(lineage)?;
+        Base::open(self.root.join(folder.name), &self.path(&key, "parts"))
+    }
+
     /// Makes a draft read-only and durable, and returns its final path.
     pub fn publish(&self, key: &ContentDigest, label: &str) -> io::Result<PathBuf> {
         self.publish_in_lineage(key, label, None)
@@ -337,10 +346,13 @@ impl FolderCache {
         let earlier = lineage.and_then(|id| lock(&self.state).latest_of(id));
         let scratch = self.path(key, "link");
         unless_missing(fs::remove_file(&scratch))?;
-        let linked_bytes = earlier
-            .as_ref()
+        let is_linked = versions::is_linked(&self.path(key, "parts"));
+        let compared = earlier.as_ref().filter(|_| !is_linked);
+        let identical_bytes = compared
             .map_or(0, |(_, earlier)| linking::link_identical(&draft, &self.root.join(&earlier.name), &scratch));
-        let size_bytes = tree::seal(&draft)?;
+
+        let tree::Sealed { size_bytes, shared_bytes } = tree::seal(&draft)?;
+        let linked_bytes = if is_linked { shared_bytes } else { identical_bytes };
 
         let _changing = lock(&self.changing);
         fs::rename(draft, &path)?;
@@ -539,6 +551,10 @@ impl FolderCache {
     }
 
     fn discard(&self, path: &Path) -> io::Result<()> {
+        // A draft's record names its files.
+        if path.extension().is_some_and(|kind| kind == "draft") && path.exists() {
+            self.discard(&path.with_extension("parts"))?;
+        }
         unless_missing(fs::rename(path, self.root.join(INDEX).join(format!("{}.trash", random_name()?))))
     }
 

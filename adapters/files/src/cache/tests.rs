@@ -1,5 +1,6 @@
 //! Tests of the cache of folders.
 
+use super::digests::FileDigests;
 use super::*;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use std::os::unix::fs::MetadataExt as _;

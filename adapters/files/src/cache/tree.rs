@@ -68,11 +68,25 @@ pub(super) fn size_of(folder: &Path) -> io::Result<u64> {
     sum(folder, on_disk)
 }
 
-/// Lets everybody read a folder and nobody write its files, and syncs it. Returns the disk space that it takes.
-pub(super) fn seal(folder: &Path) -> io::Result<u64> {
-    let (mut entries, mut bytes) = (0, 0);
+/// The disk space that a complete folder takes.
+#[derive(Default)]
+pub(super) struct Sealed {
+    pub size_bytes: u64,
+    /// That of the files with several names.
+    pub shared_bytes: u64,
+}
+
+/// Lets everybody read a folder and nobody write its files, and syncs it.
+pub(super) fn seal(folder: &Path) -> io::Result<Sealed> {
+    let mut entries = 0;
+    let mut sealed = Sealed::default();
     let mut seal_one = |path: &Path, meta: &Metadata| -> io::Result<()> {
-        (entries, bytes) = (entries + 1, bytes + on_disk(meta));
+        entries += 1;
+        sealed.size_bytes += on_disk(meta);
+        if meta.is_file() && meta.nlink() > 1 {
+            sealed.shared_bytes += on_disk(meta);
+        }
+
         let mode = match meta.mode() & 0o100 {
             _ if meta.is_dir() => 0o755,
             _ if !meta.is_file() => return Ok(()),
@@ -89,7 +103,7 @@ pub(super) fn seal(folder: &Path) -> io::Result<u64> {
     if entries > SYNCED_SINGLY_MAX {
         rustix::fs::syncfs(File::open(folder)?)?;
     }
-    Ok(bytes)
+    Ok(sealed)
 }
 
 /// About the disk space of what [`split`] writes.

@@ -4,6 +4,7 @@ use super::link::{Request, StoreClient};
 use super::spool::{Location, Origin, Spool};
 use super::{BATCH_CHUNKS, DELETED_STEPS, invalid};
 use crate::archive::tree::Folder;
+use crate::buffers;
 use crate::checkpoint::place_of;
 use crate::store::{Chunk, Content, FolderManifest, decode_chunks, encode_chunks};
 use adapter_contract::chunks::{Part, PartName, StoreLink};
@@ -34,7 +35,9 @@ pub fn send(store: &Path, part: Part, link: &dyn StoreLink) -> io::Result<()> {
         originals: OnceLock::new(),
         spool,
     };
-    sender.send_all(part)?;
+    let sent = sender.send_all(part);
+    buffers::release();
+    sent?;
 
     sender.spool.mark_delivered()?;
     if let PartName::Checkpoint(sequence) = part.name {
@@ -131,7 +134,7 @@ pub(super) fn read_verified(file: &File, offset: u64, chunk: &Chunk) -> Option<V
 }
 
 fn read_at(file: &File, offset: u64, chunk: &Chunk) -> Option<Vec<u8>> {
-    let mut bytes = vec![0; chunk.size_bytes as usize];
+    let mut bytes = buffers::zeroed(chunk.size_bytes as usize);
     file.read_exact_at(&mut bytes, offset).ok()?;
     Some(bytes)
 }

@@ -137,6 +137,8 @@ impl<'a> Snapshot<'a> {
     /// Returns the digest and the length of the descriptor.
     pub fn finish(self, header: Header) -> io::Result<(ContentDigest, u64)> {
         let manifest = self.folder.finish()?;
+        crate::buffers::release();
+
         let header = Header { size_bytes: manifest.file_bytes(), ..header };
         self.spool.finish(&Descriptor { header, manifest }, &self.origin)
     }

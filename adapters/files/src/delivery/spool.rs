@@ -118,6 +118,15 @@ impl Spool {
         self.0.join("descriptor")
     }
 
+    /// The files in which the chunks of a part have stayed. Empty if `descriptor` is no spool's.
+    pub fn linked_files(descriptor: &Path) -> Vec<PathBuf> {
+        let spool = descriptor.parent().map(|folder| Self(folder.to_owned()));
+        let Some(spool) = spool.filter(|spool| spool.descriptor_path() == descriptor) else { return Vec::new() };
+
+        let entries = std::fs::read_dir(spool.0.join(DATA)).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.path().read_link().ok()).collect()
+    }
+
     pub fn descriptor(&self) -> io::Result<Descriptor> {
         Descriptor::read(&self.descriptor_path())?.ok_or_else(|| invalid("the snapshot is damaged"))
     }

@@ -5,9 +5,12 @@
 //! or removed file affects only the archives next to it.
 
 use super::manifest::PATH_BYTES_MAX;
-use super::{ArchivePart, FilePart, Hashing, Manifest};
+use super::reading::{Progress, hash};
+use super::version::{FileSystems, Trust, Version};
+use super::{ArchivePart, DigestCache, FilePart, Manifest};
 use crate::archive::{ArchiveError, header};
-use crate::chunks::{BackgroundChunker, CHUNKED_BYTES_MIN, ChunkList};
+use crate::buffers;
+use crate::chunks::ChunkList;
 use crate::portable::{path_bytes, read_exact_at};
 use cpi::ids::ContentDigest;
 use std::collections::BTreeMap;
@@ -16,7 +19,7 @@ use std::io::{self, BufWriter, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 use tar::EntryType;
 
 /// The average length of an archive. Files of a quarter of that are large.
@@ -33,6 +36,8 @@ pub struct SourceFile {
     path: PathBuf,
     size_bytes: u64,
     modified: Option<SystemTime>,
+    /// Its version, and when that was read. A copy has none.
+    listed: Option<(Version, Instant)>,
     /// Read instead of `path`.
     copy: Option<Arc<File>>,
     /// Those of a large file that is a part, as it was when it was hashed.
@@ -42,12 +47,13 @@ pub struct SourceFile {
 impl SourceFile {
     /// The file at `path`, which has the metadata `meta`.
     pub fn new(path: PathBuf, meta: &Metadata) -> Self {
-        Self { path, size_bytes: meta.len(), modified: meta.modified().ok(), copy: None, chunks: None }
+        let listed = Some((Version::of(meta), Instant::now()));
+        Self { path, size_bytes: meta.len(), modified: meta.modified().ok(), listed, copy: None, chunks: None }
     }
 
     /// A copy of what was read from the pipe at `path`.
     pub fn copy_of(path: PathBuf, copy: File, size_bytes: u64) -> Self {
-        Self { path, size_bytes, modified: None, copy: Some(Arc::new(copy)), chunks: None }
+        Self { path, size_bytes, modified: None, listed: None, copy: Some(Arc::new(copy)), chunks: None }
     }
 
     /// Its length.
@@ -60,23 +66,39 @@ impl SourceFile {
         self.copy.is_none() && !std::fs::metadata(&self.path).is_ok_and(is_same)
     }
 
-    /// Writes as many bytes as the file had when it was listed.
-    fn write_to(&self, out: &mut dyn Write) -> Result<(), ArchiveError> {
-        self.write_range(0..self.size_bytes, out)
+    pub(super) fn version(&self) -> Option<Version> {
+        self.listed.map(|(version, _)| version)
     }
 
-    fn write_range(&self, range: Range<u64>, out: &mut dyn Write) -> Result<(), ArchiveError> {
+    pub(super) fn opens_unchanged(&self) -> bool {
+        self.version().zip(self.open().ok()).is_some_and(|(version, file)| version.is_of(&file))
+    }
+
+    /// What its version will prove of the bytes that are now read from `file`.
+    pub(super) fn trust(&self, file: &File, file_systems: &mut FileSystems) -> Trust {
+        self.listed.map_or(Trust::None, |(version, listed)| file_systems.trust(file, version, listed))
+    }
+
+    pub(super) fn open(&self) -> Result<Arc<File>, ArchiveError> {
+        let opened = self.copy.clone().map_or_else(|| File::open(&self.path).map(Arc::new), Ok);
+        opened.map_err(|error| ArchiveError::io(&self.path, error))
+    }
+
+    /// Writes a range of the opened `file`.
+    pub(super) fn copy(&self, file: &File, range: Range<u64>, out: &mut dyn Write) -> Result<(), ArchiveError> {
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::UnexpectedEof => ArchiveError::io(&self.path, io::Error::other("changed while it was read")),
             _ => ArchiveError::io(&self.path, error),
         };
-        let file = self.copy.clone().map_or_else(|| File::open(&self.path).map(Arc::new), Ok).map_err(failed)?;
-        let mut buffer = vec![0; self.size_bytes.min(BUFFER_BYTES) as usize];
+
+        let mut buffer = buffers::zeroed(self.size_bytes.min(BUFFER_BYTES) as usize);
         for at in (range.start..range.end).step_by(BUFFER_BYTES as usize) {
             let piece = &mut buffer[..(range.end - at).min(BUFFER_BYTES) as usize];
-            read_exact_at(&file, piece, at).map_err(failed)?;
+            read_exact_at(file, piece, at).map_err(failed)?;
             out.write_all(piece).map_err(ArchiveError::Write)?;
         }
+
+        buffers::recycle(buffer);
         Ok(())
     }
 }
@@ -140,12 +162,12 @@ pub enum Content {
     Bytes(Vec<u8>),
 }
 
-type CopyFile<'a> = dyn FnMut(&Path, &SourceFile, &mut dyn Write) -> Result<(), ArchiveError> + 'a;
+type CopyFile<'a> = dyn FnMut(&SourceFile, &mut dyn Write) -> Result<(), ArchiveError> + 'a;
 
 impl Content {
     /// Writes the content. Blocking.
     pub fn write_to(&self, out: &mut dyn Write) -> Result<(), ArchiveError> {
-        self.write(out, &mut |_, file, out| file.write_to(out))
+        self.write(out, &mut |file, out| file.copy(&*file.open()?, 0..file.size_bytes, out))
     }
 
     /// The chunks of a large file, if [`Part::of`] has hashed it.
@@ -156,17 +178,18 @@ impl Content {
     /// Writes only these ascending ranges of the content. Blocking.
     pub fn write_ranges(&self, ranges: &[Range<u64>], out: &mut dyn Write) -> Result<(), ArchiveError> {
         if let Self::File(file) = self {
-            return ranges.iter().try_for_each(|range| file.write_range(range.clone(), out));
+            let opened = file.open()?;
+            return ranges.iter().try_for_each(|range| file.copy(&opened, range.clone(), out));
         }
         let mut selection = Selection { ranges, at: 0, out };
         let written = self.write_to(&mut selection);
         if selection.ranges.is_empty() { Ok(()) } else { written }
     }
 
-    /// Leaves it to `copy` to write the files of an archive.
-    fn write(&self, out: &mut dyn Write, copy: &mut CopyFile<'_>) -> Result<(), ArchiveError> {
+    /// Leaves it to `copy` to write the files.
+    pub(super) fn write(&self, out: &mut dyn Write, copy: &mut CopyFile<'_>) -> Result<(), ArchiveError> {
         let entries = match self {
-            Self::File(file) => return file.write_to(out),
+            Self::File(file) => return copy(file, out),
             Self::Bytes(bytes) => return out.write_all(bytes).map_err(ArchiveError::Write),
             Self::Archive(entries) => entries,
         };
@@ -181,7 +204,7 @@ impl Content {
                     // Only the header; the content follows directly, so that its errors name the file.
                     let appended = tar.append_data(&mut header(EntryType::Regular), &entry.path, io::empty());
                     appended.map_err(ArchiveError::Write)?;
-                    copy(&entry.path, file, tar.get_mut())?;
+                    copy(file, tar.get_mut())?;
                     let padding = file.size_bytes.next_multiple_of(512) - file.size_bytes;
                     tar.get_mut().write_all(&[0; 512][..padding as usize])
                 }
@@ -191,7 +214,7 @@ impl Content {
         tar.into_inner().and_then(|mut out| out.flush()).map_err(ArchiveError::Write)
     }
 
-    fn files(&self) -> impl Iterator<Item = &SourceFile> {
+    pub(super) fn files(&self) -> impl Iterator<Item = &SourceFile> {
         let (one, many) = match self {
             Self::File(file) => (Some(file), &[][..]),
             Self::Archive(entries) => (None, &entries[..]),
@@ -247,73 +270,48 @@ pub struct Part {
 }
 
 impl Part {
-    /// Reads and hashes `content`. `progress` receives the length of each piece. Blocking.
-    pub fn of(mut content: Content, progress: &(dyn Fn(u64) + Sync)) -> Result<Self, ArchiveError> {
-        let is_large = matches!(&content, Content::File(file) if file.size_bytes >= CHUNKED_BYTES_MIN);
-        let mut chunking = Chunking(is_large.then(BackgroundChunker::default), Reporting(progress));
-        let mut hashing = Hashing::new(&mut chunking);
-        content.write_to(&mut hashing)?;
-        let (digest, size_bytes) = hashing.finish();
+    /// Reads and hashes `content`. Blocking.
+    pub fn of(content: Content, progress: Progress<'_>) -> Result<Self, ArchiveError> {
+        Self::of_cached(content, progress, &mut DigestCache::default())
+    }
+
+    /// Like [`Self::of`], and reads nothing if `cache` has the content.
+    pub fn of_cached(
+        mut content: Content,
+        progress: Progress<'_>,
+        cache: &mut DigestCache,
+    ) -> Result<Self, ArchiveError> {
+        let hashed = hash(&content, false, progress, cache)?;
         if let Content::File(file) = &mut content {
-            file.chunks = chunking.0.and_then(BackgroundChunker::finish).map(Arc::new);
+            file.chunks = hashed.chunks.map(Arc::new);
         }
-        Ok(Self { digest, size_bytes, content })
+        Ok(Self { digest: hashed.digest, size_bytes: hashed.size_bytes, content })
     }
-}
-
-struct Chunking<'a>(Option<BackgroundChunker>, Reporting<'a>);
-
-impl Write for Chunking<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if let Some(chunker) = &mut self.0 {
-            chunker.update(bytes)?;
-        }
-        self.1.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-struct Reporting<'a>(&'a (dyn Fn(u64) + Sync));
-
-impl Write for Reporting<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        (self.0)(bytes.len() as u64);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// Splits and hashes the sorted `entries` of a folder. Returns the manifest and the other parts. Blocking.
-pub fn split(entries: &[Entry], progress: &(dyn Fn(u64) + Sync)) -> Result<(Part, Vec<Part>), ArchiveError> {
-    split_with(entries, progress, None, None)
 }
 
 /// The chunks of large archives, by their SHA-256. Each list comes from the same read as its digest.
 pub type ArchiveChunks = BTreeMap<ContentDigest, ChunkList>;
 
-/// Like [`split`], and adds to `chunks`.
-pub fn split_for_upload(
+/// Splits and hashes the sorted `entries` of a folder, and adds to `chunks`. Returns the manifest and the other parts.
+/// Blocking.
+pub fn split(
     entries: &[Entry],
-    progress: &(dyn Fn(u64) + Sync),
+    progress: Progress<'_>,
+    cache: &mut DigestCache,
     chunks: &mut ArchiveChunks,
 ) -> Result<(Part, Vec<Part>), ArchiveError> {
-    split_with(entries, progress, None, Some(chunks))
+    split_with(entries, progress, cache, chunks, None)
 }
 
-type Hashed<'a> = &'a mut dyn FnMut(&Path, ContentDigest);
+type OnFile<'a> = &'a mut dyn FnMut(&Path, ContentDigest);
 
-/// Like [`split`]. `hashed` receives the digest of each file, from the same read as the digest of its part.
+/// Like [`split`]. `on_file` receives the digest of each file, from the same read as the digest of its part.
 pub(super) fn split_with(
     entries: &[Entry],
-    progress: &(dyn Fn(u64) + Sync),
-    mut hashed: Option<Hashed<'_>>,
-    mut chunks: Option<&mut ArchiveChunks>,
+    progress: Progress<'_>,
+    cache: &mut DigestCache,
+    chunks: &mut ArchiveChunks,
+    mut on_file: Option<OnFile<'_>>,
 ) -> Result<(Part, Vec<Part>), ArchiveError> {
     let entries: Vec<(&Entry, u64)> = entries.iter().map(|entry| (entry, entry.path_hash())).collect();
     let count = |bytes: u64| {
@@ -328,10 +326,10 @@ pub(super) fn split_with(
     let (mut groups, mut group) = (Vec::new(), Vec::new());
     for (entry, path_hash) in entries {
         let member = if let Some((path, file)) = entry.own_path(archive_bytes).zip(entry.file()) {
-            let part = Part::of(Content::File(file.clone()), progress)?;
+            let part = Part::of_cached(Content::File(file.clone()), progress, cache)?;
             let (digest, size_bytes, executable) = (part.digest, part.size_bytes, entry.mode & 0o100 != 0);
-            if let Some(hashed) = &mut hashed {
-                hashed(&entry.path, digest);
+            if let Some(on_file) = &mut on_file {
+                on_file(&entry.path, digest);
             }
             files.push(FilePart { path: path.replace(std::path::MAIN_SEPARATOR, "/"), digest, size_bytes, executable });
             parts.push(part);
@@ -352,20 +350,15 @@ pub(super) fn split_with(
     }
     for group in groups {
         let content = Content::Archive(group);
-        let mut chunking = Chunking(chunks.is_some().then(BackgroundChunker::default), Reporting(progress));
-        let mut archive = Hashing::new(&mut chunking);
-        content.write(&mut archive, &mut |path, file, out| {
-            let Some(hashed) = &mut hashed else { return file.write_to(out) };
-            let mut out = Hashing::new(out);
-            file.write_to(&mut out)?;
-            hashed(path, out.finish().0);
-            Ok(())
-        })?;
-        let (digest, size_bytes) = archive.finish();
-
-        if let Some(chunks) = &mut chunks {
-            chunks.extend(chunking.0.and_then(BackgroundChunker::finish).map(|list| (digest, list)));
+        let hashed = hash(&content, on_file.is_some(), progress, cache)?;
+        if let (Some(on_file), Content::Archive(group)) = (&mut on_file, &content) {
+            let files = group.iter().filter(|entry| entry.file().is_some());
+            files.zip(hashed.files).for_each(|(entry, digest)| on_file(&entry.path, digest));
         }
+
+        let digest = hashed.digest;
+        let size_bytes = hashed.size_bytes;
+        chunks.extend(hashed.chunks.map(|list| (digest, list)));
         archives.push(ArchivePart { digest, size_bytes });
         parts.push(Part { digest, size_bytes, content });
     }

@@ -101,17 +101,8 @@ impl Listing {
         &self,
         into: &str,
         index: &mut FileIndex,
-        progress: &(dyn Fn(u64) + Sync),
-    ) -> Result<(Part, Vec<Part>), ArchiveError> {
-        self.split_for_upload(into, index, progress, &mut super::ArchiveChunks::new())
-    }
-
-    /// Like [`Self::split`], and adds to `chunks`.
-    pub fn split_for_upload(
-        &self,
-        into: &str,
-        index: &mut FileIndex,
-        progress: &(dyn Fn(u64) + Sync),
+        progress: super::reading::Progress<'_>,
+        cache: &mut super::DigestCache,
         chunks: &mut super::ArchiveChunks,
     ) -> Result<(Part, Vec<Part>), ArchiveError> {
         let into = Path::new(if into == "." { "" } else { into });
@@ -122,7 +113,7 @@ impl Listing {
         let mut hashed = |path: &Path, digest| {
             index.items.entry(into.join(path)).and_modify(|item| item.digest = Some(digest));
         };
-        split_with(&self.scan.entries, progress, Some(&mut hashed), Some(chunks))
+        split_with(&self.scan.entries, progress, cache, chunks, Some(&mut hashed))
     }
 }
 

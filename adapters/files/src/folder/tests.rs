@@ -36,7 +36,8 @@ fn bytes_of(part: &Part) -> Vec<u8> {
 }
 
 fn parts_of(folder: &Path) -> (Part, Vec<Part>) {
-    split(&scan(&whole(folder)).unwrap().entries, &|_| ()).unwrap()
+    split(&scan(&whole(folder)).unwrap().entries, &|_| (), &mut DigestCache::default(), &mut ArchiveChunks::new())
+        .unwrap()
 }
 
 #[test]
@@ -200,7 +201,10 @@ fn the_index_restores_times_and_is_all_that_a_touch_changes() {
     let mut index = FileIndex::default();
     index.set_source(from.path());
     index.add_file("absent/file", before, None);
-    let (manifest, parts) = list(&whole(from.path()), false).unwrap().split(".", &mut index, &|_| ()).unwrap();
+    let (manifest, parts) = list(&whole(from.path()), false)
+        .unwrap()
+        .split(".", &mut index, &|_| (), &mut DigestCache::default(), &mut ArchiveChunks::new())
+        .unwrap();
     assert_eq!(manifest.digest, before);
     for archive in parts.iter().map(bytes_of).chain([index.to_bytes()]) {
         unpack(&archive[..], to.path(), ".", &UnpackOptions::default()).unwrap();

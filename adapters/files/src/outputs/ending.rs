@@ -2,10 +2,10 @@
 //! and its report. The supervisor and the runner share this.
 
 use super::inputs::{Inputs, Sources};
-use super::left_behind::{self, Covered};
+use super::left_behind::{self, Covered, Searched};
 use super::packing::Packing;
 use super::report::{KilledProcesses, LEFT_BEHIND_OUTPUT, NoteKind, REPORT_OUTPUT, Report};
-use super::{Collected, Collector, TemporaryFolder, is_result_of};
+use super::{Collected, Collector, Layers, TemporaryFolder, is_result_of};
 use crate::delivery::content_bytes;
 use crate::limits::LimitHit;
 use crate::ranks::Rank;
@@ -54,6 +54,8 @@ pub struct Ending {
     pub rank: Option<Rank>,
     /// Whether large outputs are returned as descriptors, for [`crate::delivery`].
     pub in_chunks: bool,
+    /// Set if its folder is an overlay.
+    pub layers: Option<Layers>,
 }
 
 impl Ending {
@@ -79,6 +81,7 @@ impl Ending {
             sent_bytes_max: u64::MAX,
             rank: None,
             in_chunks: false,
+            layers: None,
         }
     }
 
@@ -93,7 +96,7 @@ impl Ending {
 
         if self.wants(LEFT_BEHIND_OUTPUT) {
             // After a failure the inputs are kept too.
-            let _ = left_behind::write_baseline(&self.work, &self.temporary, &self.archives);
+            let _ = left_behind::write_baseline(self.searched(), &self.archives);
         }
     }
 
@@ -121,11 +124,16 @@ impl Ending {
             let (covered, bytes_max) = (self.covered(&wanted, &all), bytes_left.min(self.file_bytes_max));
             let checkpoint = self.checkpoint.as_deref();
             if let Some((summary, archive)) =
-                left_behind::collect(packing, &self.temporary, &covered, checkpoint, bytes_max, &mut all.warnings)
+                left_behind::collect(packing, self.searched(), &covered, checkpoint, bytes_max, &mut all.warnings)
             {
                 report.left_behind = Some(summary);
                 all.found.extend(archive);
             }
+        }
+        if let Some(layers) = &self.layers {
+            let failure = all.found.iter().find_map(|found| Some((found, layers.copy_up(&self.work, found).err()?)));
+            let failure = failure.map(|(found, error)| format!("output {}: {error}", found.path));
+            all.failure = all.failure.or(failure.map(|detail| Reason::new(ReasonCode::DiskFull, detail)));
         }
         if self.wants(REPORT_OUTPUT) && !report.is_empty() {
             let sent = all.found.iter().map(|found| found.size_bytes).fold(0, u64::saturating_add);
@@ -135,6 +143,10 @@ impl Ending {
             }
         }
         all
+    }
+
+    fn searched(&self) -> Searched<'_> {
+        Searched { work: &self.work, layers: self.layers.as_ref(), temporary: &self.temporary }
     }
 
     fn wants(&self, path: &str) -> bool {

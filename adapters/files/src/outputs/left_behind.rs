@@ -4,6 +4,7 @@
 //! The files are compared with a list made before the command, not with a time: inputs keep their modification times,
 //! and a shared file system has its own clock.
 
+use super::Layers;
 use super::packing::Packing;
 use super::report::{LEFT_BEHIND_OUTPUT, LeftBehind, LeftFile};
 use super::temporary::TemporaryFolder;
@@ -14,6 +15,7 @@ use crate::folder::{Pattern, is_pattern};
 use adapter_contract::chunks::PartName;
 use adapter_contract::contract::OutputFound;
 use rustix::fs::{FileType, Stat};
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -68,17 +70,26 @@ impl Covered {
     }
 }
 
+/// Where a run may have left files.
+#[derive(Clone, Copy)]
+pub(super) struct Searched<'a> {
+    pub work: &'a Path,
+    /// If the run's folder has layers, only the upper one is searched.
+    pub layers: Option<&'a Layers>,
+    pub temporary: &'a [TemporaryFolder],
+}
+
 /// Searches the run's folder, and then its temporary folders. Returns the first reason why a folder was not searched.
 fn walk_all<'a>(
-    work: &Path,
-    temporary: &'a [TemporaryFolder],
+    Searched { work, layers, temporary }: Searched<'a>,
     covered: &Covered,
     mut visit: impl FnMut(Option<&'a TemporaryFolder>, PathBuf, &Stat),
 ) -> Option<ArchiveError> {
     let is_uncovered = |path: &Path, stat: &Stat| !covered.contains(path, kind(stat) == FileType::Directory);
     let mut problem = None;
     if !covered.paths.contains(Path::new("")) {
-        problem = walk(work, is_uncovered, |path, stat| visit(None, path, stat));
+        problem =
+            walk(layers.map_or(work, |layers| &layers.written), is_uncovered, |path, stat| visit(None, path, stat));
     }
 
     // A runner's folder, with its logs and spools, is often below `/tmp`.
@@ -143,9 +154,15 @@ fn fingerprint(stat: &Stat) -> [u8; 8] {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(version).to_be_bytes()
 }
 
-pub(super) fn write_baseline(work: &Path, temporary: &[TemporaryFolder], archives: &Path) -> io::Result<()> {
+fn fingerprints_in(folder: &Path) -> BTreeSet<[u8; 8]> {
+    let mut versions = BTreeSet::new();
+    walk(folder, |_, _| true, |_, stat| versions.extend([fingerprint(stat)]));
+    versions
+}
+
+pub(super) fn write_baseline(searched: Searched<'_>, archives: &Path) -> io::Result<()> {
     let mut versions = Vec::new();
-    walk_all(work, temporary, &Covered::default(), |_, _, stat| versions.push(fingerprint(stat)));
+    walk_all(searched, &Covered::default(), |_, _, stat| versions.push(fingerprint(stat)));
     // A missing baseline reads as an empty one, which saves a run without inputs two inodes.
     if versions.is_empty() {
         return Ok(());
@@ -171,14 +188,14 @@ struct NewFile<'a> {
 /// new file. Credentials are left out, and named in `warnings`.
 pub(super) fn collect(
     packing: Packing<'_>,
-    temporary: &[TemporaryFolder],
+    searched: Searched<'_>,
     covered: &Covered,
     checkpoint: Option<&str>,
     bytes_max: u64,
     warnings: &mut Vec<String>,
 ) -> Option<(LeftBehind, Option<OutputFound>)> {
-    let Packing { work, archives, .. } = packing;
-    let (mut summary, mut files) = find(work, temporary, archives, covered, warnings);
+    let archives = packing.archives;
+    let (mut summary, mut files) = find(searched, archives, covered, warnings);
     if files.is_empty() {
         return None;
     }
@@ -217,8 +234,7 @@ pub(super) fn collect(
 }
 
 fn find<'a>(
-    work: &Path,
-    temporary: &'a [TemporaryFolder],
+    searched: Searched<'a>,
     archives: &Path,
     covered: &Covered,
     warnings: &mut Vec<String>,
@@ -228,8 +244,16 @@ fn find<'a>(
     let (baseline, _) = baseline.as_chunks::<8>();
     let (mut summary, mut files) = (LeftBehind::default(), Vec::new());
     let mut withheld = 0;
-    let problem = walk_all(work, temporary, covered, |temporary, path, stat| {
-        if baseline.binary_search(&fingerprint(stat)).is_ok() {
+
+    // A shared input that was only moved or given another mode is in the upper layer. The overlay still shows its old inode.
+    let shared = LazyCell::new(|| searched.layers.map(|layers| fingerprints_in(&layers.shared)).unwrap_or_default());
+    let is_shared_input = |path: &Path, upper: &Stat| {
+        let merged = searched.layers.and_then(|_| rustix::fs::lstat(searched.work.join(path)).ok());
+        merged.is_some_and(|merged| merged.st_ino != upper.st_ino && shared.contains(&fingerprint(&merged)))
+    };
+
+    let problem = walk_all(searched, covered, |temporary, path, stat| {
+        if baseline.binary_search(&fingerprint(stat)).is_ok() || (temporary.is_none() && is_shared_input(&path, stat)) {
             return;
         }
         if credentials::is_in_home(&path) {

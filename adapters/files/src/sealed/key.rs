@@ -74,7 +74,7 @@ impl SealKey {
     pub fn encrypt_verified(&self, digest: &ContentDigest, content: &[u8]) -> Vec<u8> {
         let nonce: [u8; NONCE_LEN] = *self.mac(b'n', &digest.0).first_chunk().expect("a MAC is longer than a nonce");
 
-        let mut frame = Vec::with_capacity(content.len() + FRAME_OVERHEAD_BYTES as usize);
+        let mut frame = crate::buffers::take(content.len());
         frame.extend_from_slice(&nonce);
         frame.extend_from_slice(content);
 

@@ -5,6 +5,7 @@
 //! ```
 
 use super::invalid;
+use crate::buffers;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use std::io;
@@ -12,11 +13,6 @@ use std::io;
 /// An object is this much longer than its chunk.
 pub const OBJECT_OVERHEAD_BYTES: u64 = 32;
 const MAGIC: &[u8; 4] = b"CWC1";
-
-/// An empty buffer with the capacity for a chunk of `length`, and for the rest of its object.
-pub fn chunk_buffer(length: usize) -> Vec<u8> {
-    Vec::with_capacity(length + OBJECT_OVERHEAD_BYTES as usize)
-}
 
 /// The key of one object.
 #[derive(Clone)]
@@ -34,12 +30,10 @@ impl ChunkKey {
     }
 
     pub fn encrypt(&self, plain: &[u8]) -> io::Result<Vec<u8>> {
-        let mut copy = chunk_buffer(plain.len());
-        copy.extend_from_slice(plain);
-        self.encrypt_in_place(copy)
+        self.encrypt_in_place(buffers::copy_of(plain))
     }
 
-    /// Like [`Self::encrypt`]. A chunk in a [`chunk_buffer`] is not copied.
+    /// Like [`Self::encrypt`]. A chunk in one of the pool's [`buffers`] is not copied.
     pub fn encrypt_in_place(&self, mut object: Vec<u8>) -> io::Result<Vec<u8>> {
         let failed = |_| io::Error::other("failed to encrypt a chunk");
         let mut nonce = [0; NONCE_LEN];

@@ -2,9 +2,9 @@
 
 use super::{ChunkSink, Content, Entry, FolderManifest, for_each, invalid};
 use crate::archive::{Attributes, HeaderLimit};
-use crate::chunks::{AVERAGE_BYTES, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, Chunk};
+use crate::buffers;
+use crate::chunks::{AVERAGE_BYTES, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, Chunk, Uncut};
 use crate::tree::entry::{INHERITED, WRITER};
-use fastcdc::v2020::FastCDC;
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::ops::Range;
@@ -13,95 +13,87 @@ use tar::EntryType;
 
 /// The most that waits to be hashed and stored.
 const BATCH_BYTES_MAX: usize = 32 << 20;
-/// Content is cut once this much is buffered.
-const BUFFER_BYTES: usize = 3 * CHUNK_BYTES_MAX;
 /// Added to a file's size when a pack's end is chosen, so that a pack of tiny files has about 1,000.
 const PACKED_FILE_COST: usize = 1 << 10;
 /// The most entries that wait for their chunks.
 const WAITING_MAX: usize = 32 << 10;
 
-/// Cuts content at the same boundaries as [`crate::chunks::Chunker`], and passes the chunks to a sink.
+/// Cuts content into chunks, and passes them to a sink.
 pub struct Cutter {
-    threads: usize,
-    buffer: Vec<u8>,
-    batch: Vec<(Vec<u8>, OnceLock<Chunk>)>,
-    batch_bytes: usize,
-    /// The chunks that the sink has taken, in order.
-    stored: Vec<Chunk>,
+    uncut: Uncut,
+    batch: Batch,
 }
 
 impl Cutter {
     pub fn new(threads: usize) -> Self {
-        Self { threads, buffer: Vec::new(), batch: Vec::new(), batch_bytes: 0, stored: Vec::new() }
+        Self { uncut: Uncut::default(), batch: Batch { threads, chunks: Vec::new(), bytes: 0, stored: Vec::new() } }
     }
 
     /// Appends content.
     pub fn write(&mut self, bytes: &[u8], sink: &dyn ChunkSink) -> io::Result<()> {
-        for part in bytes.chunks(CHUNK_BYTES_MAX) {
-            self.buffer.extend_from_slice(part);
-            if self.buffer.len() >= BUFFER_BYTES {
-                self.cut(CHUNK_BYTES_MAX, sink)?;
-            }
-        }
-        Ok(())
+        self.uncut.append(bytes, &mut |chunk| self.batch.queue(buffers::copy_of(chunk), sink))
     }
 
     /// Ends the content, and returns its chunks.
     pub fn finish(mut self, sink: &dyn ChunkSink) -> io::Result<Vec<Chunk>> {
         self.cut(0, sink)?;
-        self.flush(sink)?;
-        Ok(self.stored)
+        self.batch.flush(sink)?;
+        Ok(self.batch.stored)
     }
 
-    /// Fills the buffer up to `length`. Returns false if the content ended before.
+    /// Reads until `length` bytes are uncut. Returns false if the content ended before.
     fn fill(&mut self, content: &mut dyn Read, length: usize) -> io::Result<bool> {
-        let lacking = length - self.buffer.len();
-        self.buffer.reserve(lacking);
-        Ok(Read::take(content, lacking as u64).read_to_end(&mut self.buffer)? == lacking)
+        let lacking = length - self.uncut.bytes.len();
+        self.uncut.bytes.reserve(lacking);
+        Ok(Read::take(content, lacking as u64).read_to_end(&mut self.uncut.bytes)? == lacking)
     }
 
-    /// Cuts the buffer and the rest of `content`.
+    /// Cuts what is uncut, and the rest of `content`.
     fn cut_to_end(&mut self, content: &mut dyn Read, sink: &dyn ChunkSink) -> io::Result<()> {
-        while self.fill(content, BUFFER_BYTES)? {
+        while self.fill(content, Uncut::FULL_BYTES)? {
             self.cut(CHUNK_BYTES_MAX, sink)?;
         }
         self.cut(0, sink)
     }
 
-    /// Cuts chunks until at most `kept` bytes are left.
     fn cut(&mut self, kept: usize, sink: &dyn ChunkSink) -> io::Result<()> {
-        let mut buffer = std::mem::take(&mut self.buffer);
-        let boundaries = FastCDC::new(&buffer, CHUNK_BYTES_MIN, AVERAGE_BYTES, CHUNK_BYTES_MAX);
-        let mut at = 0;
-        while buffer.len() - at > kept {
-            let (_, end) = boundaries.cut(at, buffer.len() - at);
-            self.queue(buffer[at..end].to_vec(), sink)?;
-            at = end;
-        }
-
-        buffer.copy_within(at.., 0);
-        buffer.truncate(buffer.len() - at);
-        self.buffer = buffer;
-        Ok(())
+        self.uncut.cut(kept, &mut |chunk| self.batch.queue(buffers::copy_of(chunk), sink))
     }
+}
 
+/// Chunks that are hashed and stored together.
+struct Batch {
+    threads: usize,
+    chunks: Vec<(Vec<u8>, OnceLock<Chunk>)>,
+    bytes: usize,
+    /// The chunks that the sink has taken, in order.
+    stored: Vec<Chunk>,
+}
+
+impl Batch {
     /// The index that the next chunk gets in `stored`.
     fn next_index(&self) -> usize {
-        self.stored.len() + self.batch.len()
+        self.stored.len() + self.chunks.len()
     }
 
     fn queue(&mut self, bytes: Vec<u8>, sink: &dyn ChunkSink) -> io::Result<()> {
-        self.batch_bytes += bytes.len();
-        self.batch.push((bytes, OnceLock::new()));
+        self.bytes += bytes.len();
+        self.chunks.push((bytes, OnceLock::new()));
 
-        let is_full = self.batch_bytes >= BATCH_BYTES_MAX.min(self.threads.saturating_mul(CHUNK_BYTES_MAX));
+        let is_full = self.bytes >= BATCH_BYTES_MAX.min(self.threads.saturating_mul(CHUNK_BYTES_MAX));
         if is_full { self.flush(sink) } else { Ok(()) }
     }
 
     fn flush(&mut self, sink: &dyn ChunkSink) -> io::Result<()> {
-        for_each(&self.batch, self.threads, &|(bytes, chunk)| sink.put(chunk.get_or_init(|| Chunk::of(bytes)), bytes))?;
-        self.stored.extend(self.batch.drain(..).filter_map(|(_, chunk)| chunk.into_inner()));
-        self.batch_bytes = 0;
+        for_each(&self.chunks, self.threads, &|(bytes, chunk)| {
+            sink.put(chunk.get_or_init(|| Chunk::of(bytes)), bytes)
+        })?;
+
+        for (bytes, chunk) in self.chunks.drain(..) {
+            buffers::recycle(bytes);
+            self.stored.extend(chunk.into_inner());
+        }
+        self.bytes = 0;
         Ok(())
     }
 }
@@ -154,13 +146,13 @@ impl<'a> FolderWriter<'a> {
 
     /// Adds a file with all of `content` in place of the entry's.
     pub fn add_file(&mut self, entry: Entry, content: &mut dyn Read) -> io::Result<()> {
-        let first = self.cutter.next_index();
+        let first = self.cutter.batch.next_index();
         if self.cutter.fill(content, CHUNK_BYTES_MIN)? {
             self.cutter.cut_to_end(content, self.sink)?;
         }
 
-        let place = if self.cutter.buffer.is_empty() {
-            Place::Chunks(first..self.cutter.next_index())
+        let place = if self.cutter.uncut.bytes.is_empty() {
+            Place::Chunks(first..self.cutter.batch.next_index())
         } else {
             self.pack_buffer(&entry)?
         };
@@ -215,14 +207,14 @@ impl<'a> FolderWriter<'a> {
 
     /// Moves the small file in the cutter's buffer to the open pack.
     fn pack_buffer(&mut self, entry: &Entry) -> io::Result<Place> {
-        let length = self.cutter.buffer.len();
+        let length = self.cutter.uncut.bytes.len();
         if self.open_pack.len() + length > CHUNK_BYTES_MAX {
             self.close_pack()?;
         }
 
-        let file = Chunk::of(&self.cutter.buffer);
+        let file = Chunk::of(&self.cutter.uncut.bytes);
         let place = Place::Packed { pack: self.packs.len(), offset: self.open_pack.len() as u32, file };
-        self.open_pack.append(&mut self.cutter.buffer);
+        self.open_pack.append(&mut self.cutter.uncut.bytes);
 
         let [a, b, c, d, ..] = Chunk::of(entry.name()).digest.0;
         if (u32::from_be_bytes([a, b, c, d]) as usize) % AVERAGE_BYTES < length + PACKED_FILE_COST {
@@ -235,8 +227,10 @@ impl<'a> FolderWriter<'a> {
         if self.open_pack.is_empty() {
             return Ok(());
         }
-        self.packs.push(self.cutter.next_index());
-        self.cutter.queue(std::mem::take(&mut self.open_pack), self.sink)
+        self.packs.push(self.cutter.batch.next_index());
+        let pack = buffers::copy_of(&self.open_pack);
+        self.open_pack.clear();
+        self.cutter.batch.queue(pack, self.sink)
     }
 
     fn enqueue(&mut self, entry: Entry, place: Place) -> io::Result<()> {
@@ -253,8 +247,8 @@ impl<'a> FolderWriter<'a> {
 
     /// Stores the batch, and moves the entries before the open pack to the manifest.
     fn flush(&mut self) -> io::Result<()> {
-        self.cutter.flush(self.sink)?;
-        let stored = &self.cutter.stored;
+        self.cutter.batch.flush(self.sink)?;
+        let stored = &self.cutter.batch.stored;
 
         while let Some((entry, place)) = self.waiting.front_mut() {
             match place {

@@ -206,6 +206,8 @@ pub struct RunGrant {
     pub is_outline: bool,
     /// The job that the task continues.
     pub job: Option<JobId>,
+    /// The user whose task it is.
+    pub guest: Option<crate::admission::Guest>,
     /// Time to live of the lease.
     pub lease_ttl_ms: u64,
     /// Whether the run is frozen when its lease expires.
@@ -225,6 +227,7 @@ impl LeaseRecord {
             document: self.document.clone(),
             is_outline: self.facts.profile.is_outline,
             job: self.facts.profile.job,
+            guest: self.facts.profile.guest,
             lease_ttl_ms,
             freeze_on_lapse: !self.finish_on_partition,
         }

@@ -127,7 +127,7 @@ impl Datasets {
 
         let this = Arc::clone(self);
         let fetch = async move {
-            let result = this.fetch(home, &access, fetching.copy.pin, &fetching.progress).await;
+            let result = this.fetch(home, &access, fetching.copy.pin, &fetching.progress, None).await;
             let _ = fetching.result.set(result);
         };
         background::spawn_finite("dataset_copy", cancel.run_until_cancelled_owned(fetch));

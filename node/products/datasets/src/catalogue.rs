@@ -50,15 +50,34 @@ impl Datasets {
         rows.through(&version_key(project, &dataset.name, last)).collect::<Result<_, _>>().map_err(failed)
     }
 
+    /// The last of [`Self::versions`], without reading the others.
+    fn latest(&self, project: &str, dataset: &DatasetRef) -> Result<Option<Entry>, Reason> {
+        let first = version_key(project, &dataset.name, dataset.version.unwrap_or(0));
+        let last = version_key(project, &dataset.name, dataset.version.unwrap_or(u32::MAX));
+        VERSIONS.rows(self.records()).from(&first).through(&last).descending().next().transpose().map_err(failed)
+    }
+
+    /// Whether a project has [`VERSIONS_MAX`] versions. They are counted only once, and again near that limit. The caller
+    /// holds the lock.
+    fn is_full(&self, project: &str) -> bool {
+        if lock(&self.version_counts).get(project).is_some_and(|count| *count < VERSIONS_MAX) {
+            return false;
+        }
+
+        let count = VERSIONS.rows(self.records()).within(project).count();
+        lock(&self.version_counts).insert(project.to_owned(), count);
+        count >= VERSIONS_MAX
+    }
+
     /// The version that `dataset` names, or the latest.
     pub(crate) async fn find(&self, project: &str, dataset: &DatasetRef) -> Result<Option<Entry>, Reason> {
-        let found = self.versions(project, dataset)?.pop();
+        let found = self.latest(project, dataset)?;
         match dataset.version {
             Some(_) if found.is_some() => return Ok(found),
             Some(_) => drop(self.settle().await?),
             None => self.settle_latest(project, &dataset.name).await?,
         }
-        Ok(self.versions(project, dataset)?.pop())
+        self.latest(project, dataset)
     }
 
     /// Adds the next version to `batch`, and returns its key. The caller holds the lock.
@@ -75,6 +94,8 @@ impl Datasets {
         let key = version_key(project, name, number);
         NUMBERS.put(batch, &names, &number);
         VERSIONS.put(batch, &key, version);
+
+        lock(&self.version_counts).entry(names.0).and_modify(|count| *count += 1);
         Ok(key)
     }
 
@@ -124,7 +145,7 @@ impl Datasets {
         new: Version,
     ) -> Result<Option<(Entry, bool)>, ApiError> {
         let _lock = self.catalogue_lock.lock().await;
-        let latest = self.versions(project, dataset)?.pop();
+        let latest = self.latest(project, dataset)?;
         if latest.as_ref().map(|(key, _)| key) != base.map(|(key, _)| key) {
             return Ok(None);
         }
@@ -140,11 +161,9 @@ impl Datasets {
         let facts = |it: &Version| {
             (it.content, it.site_folder.clone(), it.pools.clone(), it.residency.clone(), it.classifications.clone())
         };
-        let same = self
-            .versions(project, dataset)?
-            .pop()
-            .filter(|(_, latest)| latest.loan.is_none() && facts(latest) == facts(&new));
-        if same.is_none() && VERSIONS.rows(self.records()).within(project).count() >= VERSIONS_MAX {
+        let same =
+            self.latest(project, dataset)?.filter(|(_, latest)| latest.loan.is_none() && facts(latest) == facts(&new));
+        if same.is_none() && self.is_full(project) {
             let detail =
                 format!("project {project} already has {VERSIONS_MAX} versions of datasets, which is the limit");
             return Err(conflict(detail).hint("Remove some with `causeway data delete`."));
@@ -159,6 +178,7 @@ impl Datasets {
                 return Err(conflict(format!("a part of {} is not here: upload it first", content.digest)));
             }
         }
+        let was_lost = known.is_some() && !new.stored_in.contains(&self.me);
         new.note_stored(self.me);
         let (mut batch, is_new) = (RecordBatch::default(), known.is_none());
         let key = known.map_or_else(|| self.append(&mut batch, project, &dataset.name, &new), Ok)?;
@@ -166,21 +186,29 @@ impl Datasets {
         DROPS.delete(&mut batch, &(self.me, new.id));
         REMOVALS.delete(&mut batch, &(self.me, new.id));
         ORDERS.delete(&mut batch, &(new.id, self.me));
-        self.restore_lost(&mut batch, project, dataset, &new).await?;
+        let has_restored = self.restore_lost(&mut batch, project, dataset, &new).await?;
         self.records().commit(batch).await.map_err(failed)?;
-        self.check_copies_in(self.me);
+
+        if is_new {
+            self.check_new_version(&key, new.id);
+        }
+        if has_restored || was_lost {
+            self.check_copies_in(self.me);
+        }
         Ok(((key, new), is_new))
     }
 
-    /// Gives a copy to the other lost versions that have the content of `new`. The caller holds the lock.
+    /// Gives a copy to the other lost versions that have the content of `new`, and returns whether there were any. The
+    /// caller holds the lock.
     async fn restore_lost(
         &self,
         batch: &mut RecordBatch,
         project: &str,
         dataset: &DatasetRef,
         new: &Version,
-    ) -> Result<(), Reason> {
-        let Some(content) = new.content else { return Ok(()) };
+    ) -> Result<bool, Reason> {
+        let Some(content) = new.content else { return Ok(false) };
+        let mut has_restored = false;
         for (key, mut version) in self.versions(project, dataset)? {
             let is_lost_twin = version.id != new.id && version.content == new.content && version.stored_in.is_empty();
             if !is_lost_twin || version.loan.is_some() || self.check_admits("", &version, self.me).is_err() {
@@ -193,9 +221,10 @@ impl Datasets {
                 VERSIONS.put(batch, &key, &version);
                 DROPS.delete(batch, &(self.me, version.id));
                 REMOVALS.delete(batch, &(self.me, version.id));
+                has_restored = true;
             }
         }
-        Ok(())
+        Ok(has_restored)
     }
 
     /// Deletes versions, and their copies everywhere.
@@ -625,7 +654,7 @@ impl DatasetCatalogue for Datasets {
     }
 
     fn is_lost(&self, project: &str, dataset: &DatasetRef) -> Result<bool, Reason> {
-        let latest = self.versions(project, dataset)?.pop();
+        let latest = self.latest(project, dataset)?;
         Ok(latest.is_some_and(|(_, version)| version.stored_in.iter().all(|member| self.has_left(*member))))
     }
 

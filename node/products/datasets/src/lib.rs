@@ -137,6 +137,10 @@ pub struct Datasets {
     meters: Mutex<egress::Meters>,
     /// Why the repair loop's last attempt to order a copy came to nothing, by version id.
     obstacles: Mutex<BTreeMap<TaskId, destinations::Obstacle>>,
+    /// The versions that were added since the last scan of the repair loop, by id. Each is checked by itself.
+    new_versions: Mutex<BTreeMap<TaskId, rows::VersionKey>>,
+    /// An upper bound on the number of versions in each project that has been counted.
+    version_counts: Mutex<BTreeMap<String, usize>>,
     /// What the copies that this region stores for others are charged for.
     shares: Mutex<sharing::Shares>,
     /// When a rental of this home last ended, by region and project. The project's other copies there then share less.
@@ -164,6 +168,8 @@ impl Datasets {
             reserved: Mutex::default(),
             meters: Mutex::default(),
             obstacles: Mutex::default(),
+            new_versions: Mutex::default(),
+            version_counts: Mutex::default(),
             shares: Mutex::default(),
             rentals_ended: Mutex::default(),
         };

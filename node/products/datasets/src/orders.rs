@@ -96,7 +96,7 @@ impl Datasets {
         self.record_end(&ordered, encrypted, failure).await?;
 
         // After a failure, another region may take the copy.
-        ordered.entry.1.stored_in.iter().for_each(|stored| self.check_copies_in(*stored));
+        self.check_copies_of(&ordered.entry.1);
         Ok(())
     }
 

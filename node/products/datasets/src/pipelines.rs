@@ -152,11 +152,11 @@ impl Datasets {
         version.note_stored(self.me);
 
         let mut batch = RecordBatch::default();
-        self.append(&mut batch, project, &dataset.name, &version)?;
+        let key = self.append(&mut batch, project, &dataset.name, &version)?;
         OUTPUTS_BY_FILE.set(&mut batch, &id, by_file.as_ref());
         self.records().commit(batch).await.map_err(failed)?;
 
-        self.check_copies_in(self.me);
+        self.check_new_version(&key, id);
         Ok(())
     }
 }

@@ -177,7 +177,7 @@ impl Datasets {
         updated.await?;
 
         lock(&self.obstacles).remove(&version.id);
-        version.stored_in.iter().for_each(|member| self.check_copies_in(*member));
+        self.check_copies_of(version);
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use crate::Datasets;
 use crate::catalogue::{Entry, reference};
 use crate::destinations::Automatic;
 use crate::protocol::{CHECK, CopyHealth};
-use crate::rows::{DROPS, ORDERS, Order, VERSIONS, Version};
+use crate::rows::{DROPS, ORDERS, Order, VERSIONS, Version, VersionKey};
 use adapter_contract::sync::lock;
 use async_trait::async_trait;
 use cpi::ids::{MemberId, TaskId};
@@ -46,7 +46,28 @@ impl Datasets {
 
     /// Has the loop check the versions that `member` stores, and order their missing copies.
     pub(crate) fn check_copies_in(&self, member: MemberId) {
-        self.parts.negotiation.read_model().repairs().request(Subject::DatasetsIn(member));
+        let repairs = self.parts.negotiation.read_model().repairs();
+        repairs.request(Subject::DatasetsIn(member));
+        lock(&self.new_versions).keys().for_each(|id| repairs.request(Subject::NewDataset(*id)));
+    }
+
+    /// Like [`Self::check_copies_in`], for only a version that has just been added.
+    pub(crate) fn check_new_version(&self, key: &VersionKey, id: TaskId) {
+        lock(&self.new_versions).insert(id, key.clone());
+        self.parts.negotiation.read_model().repairs().request(Subject::NewDataset(id));
+    }
+
+    /// Has the loop check a version whose copies have changed.
+    pub(crate) fn check_copies_of(&self, version: &Version) {
+        if self.is_new(version) {
+            self.parts.negotiation.read_model().repairs().request(Subject::NewDataset(version.id));
+        } else {
+            version.stored_in.iter().for_each(|member| self.check_copies_in(*member));
+        }
+    }
+
+    fn is_new(&self, version: &Version) -> bool {
+        lock(&self.new_versions).contains_key(&version.id)
     }
 
     /// The versions that `member` stores or has lost. Blocking.
@@ -181,6 +202,36 @@ impl DatasetRepair {
         Ok(())
     }
 
+    /// Checks the copies of `entries` in `member`, and orders what is missing.
+    async fn check(&self, member: MemberId, entries: &[Entry], outcome: &mut Outcome) -> Result<(), RepairError> {
+        let datasets = &self.datasets;
+        if entries.iter().any(|(_, version)| version.encrypted_in(member).is_some()) && !datasets.has_left(member) {
+            datasets.deposit_keys(member).await?;
+        }
+
+        for page in entries.chunks(CHECKED_AT_ONCE) {
+            let found = datasets.ask_health(member, page).await?;
+            // A region that has been away may come back without its disk.
+            outcome.is_pending |= found.is_empty();
+
+            for (at, entry) in page.iter().enumerate() {
+                let _ordering = self.ordering.lock().await;
+                let health = found.get(at).copied();
+                if let Some(health) = health {
+                    datasets.note_health(entry, member, health).await?;
+                }
+
+                let Some(version) = VERSIONS.get(datasets.records(), &entry.0)? else { continue };
+                let is_repairable = health == Some(CopyHealth::Damaged) || member == datasets.me;
+                let damaged = (is_repairable && version.lost_in.contains(&member)).then_some(member);
+                let entry = (entry.0.clone(), version);
+                self.order_missing(&entry, damaged).await?;
+                outcome.faults.extend(self.fault(&entry));
+            }
+        }
+        Ok(())
+    }
+
     fn fault(&self, (key, version): &Entry) -> Option<(&'static str, Fault)> {
         let datasets = &self.datasets;
         let name = reference(key);
@@ -222,7 +273,7 @@ impl DatasetRepair {
 #[async_trait]
 impl Repairer for DatasetRepair {
     fn owns(&self, subject: Subject) -> bool {
-        matches!(subject, Subject::DatasetsIn(_))
+        matches!(subject, Subject::DatasetsIn(_) | Subject::NewDataset(_))
     }
 
     fn interval(&self) -> Duration {
@@ -230,45 +281,45 @@ impl Repairer for DatasetRepair {
     }
 
     fn subjects(&self) -> Result<Vec<Subject>, RepairError> {
+        // From now on, the checks of their regions report their faults. A last check of each withdraws its own, also
+        // those of a check that is still running.
+        let new_versions = std::mem::take(&mut *lock(&self.datasets.new_versions));
+
         let mut members = BTreeSet::new();
         for version in VERSIONS.rows(self.datasets.records()).values() {
             let version = version?;
             members.extend(version.stored_in.into_iter().chain(version.lost_in));
         }
-        Ok(members.into_iter().map(Subject::DatasetsIn).collect())
+        Ok(members
+            .into_iter()
+            .map(Subject::DatasetsIn)
+            .chain(new_versions.into_keys().map(Subject::NewDataset))
+            .collect())
     }
 
     async fn repair(&self, subject: Subject) -> Result<Outcome, RepairError> {
-        let mut outcome = Outcome::default();
-        let Subject::DatasetsIn(member) = subject else { return Ok(outcome) };
         let datasets = &self.datasets;
         datasets.tasks()?;
 
-        let reader = Arc::clone(datasets);
-        let entries = spawn_blocking(move || reader.versions_in(member)).await??;
-        if entries.iter().any(|(_, version)| version.encrypted_in(member).is_some()) && !datasets.has_left(member) {
-            datasets.deposit_keys(member).await?;
-        }
-
-        for page in entries.chunks(CHECKED_AT_ONCE) {
-            let found = datasets.ask_health(member, page).await?;
-            // A region that has been away may come back without its disk.
-            outcome.is_pending |= found.is_empty();
-
-            for (at, entry) in page.iter().enumerate() {
-                let _ordering = self.ordering.lock().await;
-                let health = found.get(at).copied();
-                if let Some(health) = health {
-                    datasets.note_health(entry, member, health).await?;
-                }
-
-                let Some(version) = VERSIONS.get(datasets.records(), &entry.0)? else { continue };
-                let is_repairable = health == Some(CopyHealth::Damaged) || member == datasets.me;
-                let damaged = (is_repairable && version.lost_in.contains(&member)).then_some(member);
-                let entry = (entry.0.clone(), version);
-                self.order_missing(&entry, damaged).await?;
-                outcome.faults.extend(self.fault(&entry));
+        let mut outcome = Outcome::default();
+        match subject {
+            Subject::DatasetsIn(member) => {
+                let reader = Arc::clone(datasets);
+                let mut entries = spawn_blocking(move || reader.versions_in(member)).await??;
+                entries.retain(|(_, version)| !datasets.is_new(version));
+                self.check(member, &entries, &mut outcome).await?;
             }
+            Subject::NewDataset(id) => {
+                let Some(key) = lock(&datasets.new_versions).get(&id).cloned() else { return Ok(outcome) };
+                let version = VERSIONS.get(datasets.records(), &key)?.filter(|it| it.content.is_some());
+                let members = version.iter().flat_map(|it| it.stored_in.iter().chain(&it.lost_in).copied());
+
+                for member in members.collect::<Vec<_>>() {
+                    let current = VERSIONS.get(datasets.records(), &key)?.map(|version| (key.clone(), version));
+                    self.check(member, current.as_slice(), &mut outcome).await?;
+                }
+            }
+            Subject::Task(_) | Subject::SealedInputs(_) => {}
         }
         Ok(outcome)
     }

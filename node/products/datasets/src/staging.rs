@@ -2,9 +2,10 @@
 
 use crate::protocol::{OPEN, Open, Opened, cache_key};
 use crate::rows::Content;
-use crate::transfer::stored_artifacts;
+use crate::transfer::{Unpacked, stored_artifacts};
 use crate::{Datasets, failed, random_id};
 use adapter_contract::job::RunMount;
+use adapter_files::cache::Base;
 use async_trait::async_trait;
 use consensus_core::negotiation::RunOutcome;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
@@ -12,10 +13,9 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{DatasetInput, DatasetRef, Environment, EnvironmentStage, JobFeatures, TaskDocument};
 use cpi::units::{ByteSize, DurationText};
 use node_artifacts::ArtifactStore;
-use node_runs::cache::CacheEntry;
+use node_runs::cache::{CacheEntry, Draft};
 use node_runs::channel::RunLease;
 use node_runs::shared::{Delivery, FolderSource, StagingRun};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -127,7 +127,7 @@ impl Datasets {
 
     async fn stage_one(&self, run: &StagingRun, input: &DatasetInput) -> Result<Delivery, Reason> {
         let invalid = |why: &str| Reason::new(ReasonCode::InvalidTask, format!("input {:?}: {why}", input.path));
-        input.from.parse::<DatasetRef>().map_err(|why| invalid(&why))?;
+        let dataset = input.from.parse::<DatasetRef>().map_err(|why| invalid(&why))?;
         let pinned = input.pinned.as_ref().ok_or_else(|| invalid("its version was never pinned"))?;
         let home = pinned.home;
         let content = match pinned.digest {
@@ -146,8 +146,9 @@ impl Datasets {
         let key = cache_key(home, &content.digest);
         self.end_purge(&key).await?;
 
-        let entry = CacheEntry::new(key, label, content.size_bytes).in_lineage(lineage_of(run, input));
-        let fill = |draft: PathBuf| self.fill(run, home, input, content, draft);
+        let lineage = environment_lineage(run, input).or_else(|| dataset_lineage(run, home, &dataset));
+        let entry = CacheEntry::new(key, label, content.size_bytes).in_lineage(lineage);
+        let fill = |draft: Draft| self.fill(run, home, input, content, draft);
         self.parts.cache.deliver(run, &input.path, &entry, fill).await
     }
 
@@ -158,7 +159,7 @@ impl Datasets {
         home: MemberId,
         input: &DatasetInput,
         content: Content,
-        draft: PathBuf,
+        draft: Draft,
     ) -> Result<(), Reason> {
         match self.fill_once(run, home, input, content, draft.clone()).await {
             Err(reason) if reason.code == ReasonCode::InputCorrupt => {
@@ -175,8 +176,22 @@ impl Datasets {
         home: MemberId,
         input: &DatasetInput,
         content: Content,
-        draft: PathBuf,
+        draft: Draft,
     ) -> Result<(), Reason> {
+        if self.fetch_and_unpack(run, home, input, content, draft.clone()).await? == Unpacked::BaseIsUnusable {
+            self.fetch_and_unpack(run, home, input, content, Draft { base: None, ..draft }).await?;
+        }
+        Ok(())
+    }
+
+    async fn fetch_and_unpack(
+        &self,
+        run: &StagingRun,
+        home: MemberId,
+        input: &DatasetInput,
+        content: Content,
+        draft: Draft,
+    ) -> Result<Unpacked, Reason> {
         let (pin, done) = (TemporaryPin(self.store().clone(), random_id()), Arc::new(AtomicU64::new(0)));
         let (id, is_stored) = (pin.1, self.stores(home, &content.digest));
         let pin_stored = move |store: &ArtifactStore| -> Result<bool, Reason> {
@@ -185,7 +200,7 @@ impl Datasets {
             store.pin_lasting(id, digests).map(|()| true).map_err(failed)
         };
         if !self.with_store(pin_stored).await? {
-            let mut fetching = std::pin::pin!(self.fetch_for_run(run, home, input, content, id));
+            let mut fetching = std::pin::pin!(self.fetch_for_run(run, home, input, content, id, draft.base.as_ref()));
             // An earlier report could reach the origin before the acceptance, and be ignored.
             match tokio::time::timeout(REPORT_INTERVALS.0, &mut fetching).await {
                 Ok(fetched) => fetched?,
@@ -207,6 +222,7 @@ impl Datasets {
         input: &DatasetInput,
         content: Content,
         pin: TaskId,
+        base: Option<&Arc<Base>>,
     ) -> Result<(), Reason> {
         let progress = self.store().progress(run.lease.key.task);
         progress.show_to(run.lease.readers());
@@ -216,7 +232,7 @@ impl Datasets {
             let tried = Instant::now();
             let fetched = match self.ask_home(run, home, input).await {
                 Ok(Opened::Granted(access)) if access.content == content => {
-                    self.fetch(home, &access, pin, &progress).await
+                    self.fetch(home, &access, pin, &progress, base).await
                 }
                 Ok(_) => Err(Reason::new(ReasonCode::InputLost, format!("{} has other content", input.from))),
                 Err(reason) => Err(reason),
@@ -232,13 +248,20 @@ impl Datasets {
 }
 
 /// The lineage of an input that is an environment. An origin cannot name one of another origin.
-fn lineage_of(run: &StagingRun, input: &DatasetInput) -> Option<ContentDigest> {
+fn environment_lineage(run: &StagingRun, input: &DatasetInput) -> Option<ContentDigest> {
     let resolved = run.spec.job.environment.as_ref()?.resolved.as_ref()?;
 
     // A build's only dataset is the environment before it.
     let is_environment = resolved.stage == EnvironmentStage::Building || input.path == Environment::FOLDER;
     let lineage = resolved.lineage.as_ref().filter(|_| is_environment)?;
     Some(ContentDigest::of(format!("{} {lineage}", run.lease.origin).as_bytes()))
+}
+
+/// The versions of a dataset that one user reads. A link shows that two folders have the same file, and this region does
+/// not know a dataset's project.
+fn dataset_lineage(run: &StagingRun, home: MemberId, dataset: &DatasetRef) -> Option<ContentDigest> {
+    let user = run.lease.guest?.pseudonym?;
+    Some(ContentDigest::of(format!("{} {user} {home} {}", run.lease.origin, dataset.name).as_bytes()))
 }
 
 fn site_mount(run: &StagingRun, input: &DatasetInput, folder: String, pools: &[String]) -> Result<Delivery, Reason> {

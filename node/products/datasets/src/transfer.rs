@@ -3,16 +3,16 @@
 use crate::protocol::Access;
 use crate::rows::{Content, EncryptedCopy};
 use crate::{Datasets, failed};
-use adapter_files::archive::{self, ArchiveError, Limits, UnpackOptions};
-use adapter_files::cache::FileDigests;
+use adapter_files::archive::ArchiveError;
+use adapter_files::cache::{Base, BuildError, PartSource, build};
 use adapter_files::folder::Manifest;
 use adapter_files::store::ReadError;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_artifacts::{ArtifactStore, FetchError, Progress, SealedPart, UnsealError, Wanted, reads};
+use node_runs::cache::Draft;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -52,7 +52,9 @@ pub(crate) fn sha256_manifest(store: &ArtifactStore, content: Content) -> Result
 }
 
 impl Datasets {
-    /// Fetches a dataset of `home` under the lasting pin `pin`. A call after a failure resumes.
+    /// Fetches a dataset of `home` under the lasting pin `pin`. A call after a failure resumes. The parts that the
+    /// cache has in `base` are left out.
+    ///
     /// The reason is `peer_unreachable` if a new [`Access`] may help.
     pub(crate) async fn fetch(
         &self,
@@ -60,6 +62,7 @@ impl Datasets {
         access: &Access,
         pin: TaskId,
         progress: &Progress,
+        base: Option<&Arc<Base>>,
     ) -> Result<(), Reason> {
         if let Some(copy) = access.encrypted.as_ref().filter(|_| home == self.me) {
             return self.fetch_encrypted(access, copy, pin, progress).await;
@@ -69,8 +72,15 @@ impl Datasets {
         self.with_store(move |store| store.pin_lasting(pin, [content.digest]).map_err(failed)).await?;
         self.fetch_part(home, access, content.digest, content.size_bytes, progress).await?;
         let cache = self.parts.cache.own().clone();
+        let base = base.cloned();
+        let shown = progress.clone();
         let prepare = move |store: &ArtifactStore| -> Result<Vec<(ContentDigest, u64)>, Reason> {
-            let parts: Vec<_> = manifest_of(store, content, "dataset")?.parts().collect();
+            let manifest = manifest_of(store, content, "dataset")?;
+            let lacking = base.map(|base| base.lacking(&manifest));
+            let is_needed = |(digest, _): &(ContentDigest, u64)| lacking.as_ref().is_none_or(|it| it.contains(digest));
+            let (parts, cached): (Vec<_>, Vec<_>) = manifest.parts().partition(is_needed);
+            cached.into_iter().for_each(|(digest, size)| shown.set(digest, size, size));
+
             store.pin_lasting(pin, parts.iter().map(|(digest, _)| *digest)).map_err(failed)?;
             let missing = parts.iter().filter(|(digest, _)| !store.has(digest)).map(|(_, size)| *size);
             // The store shares its disk with the cache, which this evicts from if necessary.
@@ -172,12 +182,17 @@ impl Datasets {
     }
 
     /// Replaces the contents of `draft` with a stored dataset, and counts its bytes in `done`.
-    pub(crate) async fn unpack(&self, content: Content, draft: PathBuf, done: Arc<AtomicU64>) -> Result<(), Reason> {
+    pub(crate) async fn unpack(
+        &self,
+        content: Content,
+        draft: Draft,
+        done: Arc<AtomicU64>,
+    ) -> Result<Unpacked, Reason> {
         let cancel = CancellationToken::new();
         let _cancel_on_drop = cancel.clone().drop_guard();
         done.store(0, Ordering::Relaxed);
         self.with_store(move |store| {
-            let unpacked = unpack(store, content, &draft, &done, &cancel);
+            let unpacked = unpack(&StoredParts { store, done: &done, cancel: &cancel }, content, &draft);
             if unpacked.as_ref().is_err_and(|reason| reason.code == ReasonCode::InputCorrupt) {
                 // Find all damaged parts, so that one fetch replaces them.
                 for (digest, _) in manifest_of(store, content, "dataset")?.parts() {
@@ -204,34 +219,48 @@ impl<R: Read> Read for Counted<'_, R> {
     }
 }
 
-fn unpack(
-    store: &ArtifactStore,
-    content: Content,
-    draft: &Path,
-    done: &AtomicU64,
-    cancel: &CancellationToken,
-) -> Result<(), Reason> {
-    let manifest = manifest_of(store, content, "dataset")?;
+/// How an unpacking has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unpacked {
+    Complete,
+    /// The draft must be filled again, from all of the parts.
+    BaseIsUnusable,
+}
+
+struct StoredParts<'a> {
+    store: &'a ArtifactStore,
+    done: &'a AtomicU64,
+    cancel: &'a CancellationToken,
+}
+
+impl PartSource for StoredParts<'_> {
+    fn open(&self, digest: &ContentDigest) -> io::Result<Box<dyn Read + '_>> {
+        self.store.check_space().map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error.to_string()))?;
+        Ok(Box::new(Counted(self.store.reader(digest)?, self.done, self.cancel)))
+    }
+
+    fn sha256(&self, digest: &ContentDigest) -> ContentDigest {
+        self.store.expected_sha256(*digest)
+    }
+}
+
+fn unpack(parts: &StoredParts<'_>, content: Content, draft: &Draft) -> Result<Unpacked, Reason> {
+    let manifest = manifest_of(parts.store, content, "dataset")?;
     let unreadable = |error: io::Error| reads::reason(&reads::classify(&error));
-    let open = |digest: &ContentDigest| {
-        store.check_space().map_err(|error| Reason::new(ReasonCode::StagingFull, error.to_string()))?;
-        store.reader(digest).map(|reader| Counted(reader, done, cancel)).map_err(unreadable)
-    };
-    let refused = |error: ArchiveError| match error {
-        ArchiveError::Malformed(error) if ReadError::find(&error).is_some() => unreadable(error),
-        error => error.reason(),
-    };
-    // A new folder, because a cancelled call may still have the old one open.
-    std::fs::remove_dir_all(draft).and_then(|()| std::fs::create_dir(draft)).map_err(failed)?;
-    let mut digests = FileDigests::default();
-    for file in &manifest.files {
-        let mode = if file.executable { 0o755 } else { 0o644 };
-        archive::place_file(open(&file.digest)?, draft, &file.path, mode, &UnpackOptions::default())
-            .map_err(refused)?;
-        digests.add(draft, &file.path, store.expected_sha256(file.digest));
+
+    match build(&draft.path, &manifest, draft.base.as_deref(), parts) {
+        Ok(()) => Ok(Unpacked::Complete),
+        Err(BuildError::Base(error)) => {
+            tracing::debug!(%error, "failed to build a dataset from its earlier version");
+            Ok(Unpacked::BaseIsUnusable)
+        }
+        Err(BuildError::Source(error)) if error.kind() == io::ErrorKind::StorageFull => {
+            Err(Reason::new(ReasonCode::StagingFull, error.to_string()))
+        }
+        Err(BuildError::Source(error)) => Err(unreadable(error)),
+        Err(BuildError::Archive(ArchiveError::Malformed(error))) if ReadError::find(&error).is_some() => {
+            Err(unreadable(error))
+        }
+        Err(BuildError::Archive(error)) => Err(error.reason()),
     }
-    for part in &manifest.archives {
-        archive::unpack_read_only(&mut open(&part.digest)?, draft, Limits::bytes(part.size_bytes)).map_err(refused)?;
-    }
-    digests.save(draft).map_err(failed)
 }

@@ -176,7 +176,7 @@ impl Models {
         let entry = CacheEntry::new(snapshot.digest(&source.name()), source.to_string(), snapshot.size_bytes());
         let progress = self.parts.store.progress(run.lease.key.task);
         progress.show_to(run.lease.readers());
-        let fill = |folder| download(run, repository, &snapshot, folder, &progress);
+        let fill = |draft: node_runs::cache::Draft| download(run, repository, &snapshot, draft.path, &progress);
         self.parts.cache.deliver(run, &model.path, &entry, fill).await
     }
 }

@@ -39,15 +39,35 @@ impl ArtifactStore {
     /// # Errors
     /// `PutError::Source` if an artifact is missing or corrupt.
     pub fn lay_out(&self, key: RunKey, digests: &[ContentDigest]) -> Result<(), PutError> {
-        self.lay_out_from(key, digests, &PlainCopies::default())
+        self.lay_out_from(key, digests, &PlainCopies::default(), &BTreeSet::new())
     }
 
-    /// Like [`Self::lay_out`], and decrypts only what `copies` lacks.
-    pub fn lay_out_from(&self, key: RunKey, digests: &[ContentDigest], copies: &PlainCopies) -> Result<(), PutError> {
+    /// Like [`Self::lay_out`], and decrypts only what `copies` lacks. Those in `shared` may be links to the files of other
+    /// runs, so they must only be read.
+    pub fn lay_out_from(
+        &self,
+        key: RunKey,
+        digests: &[ContentDigest],
+        copies: &PlainCopies,
+        shared: &BTreeSet<ContentDigest>,
+    ) -> Result<(), PutError> {
         let folder = self.inputs_of(key);
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(PutError::disk)?;
         let distinct: BTreeSet<&ContentDigest> = digests.iter().collect();
-        let written = distinct.into_iter().try_for_each(|digest| self.lay_out_one(&folder, digest, copies));
+        let written = distinct.into_iter().try_for_each(|digest| {
+            let path = folder.join(digest.hex());
+            let is_shared = shared.contains(digest);
+            if is_shared && self.inner.shared_inputs.link(digest, &path) {
+                return Ok(());
+            }
+
+            self.lay_out_one(&folder, digest, copies)?;
+            if is_shared {
+                self.inner.shared_inputs.keep(self, *digest, &path);
+            }
+            Ok(())
+        });
+
         // If the run was unpinned meanwhile, nothing else would remove these files.
         if written.is_err() || self.pins().get(&PinOwner::Run(key)).is_none() {
             self.clear_inputs(key).map_err(PutError::Disk)?;

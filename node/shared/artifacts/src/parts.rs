@@ -143,7 +143,7 @@ struct RankService {
 
 impl StoreLink for RankService {
     fn call(&self, request: StoreMessage) -> io::Result<StoreMessage> {
-        respond(request, &|request, body| self.handle(request, &body))
+        respond(request, &|request, body| self.handle(request, body))
     }
 }
 
@@ -156,32 +156,32 @@ fn only_chunk(body: &[u8]) -> io::Result<Chunk> {
 }
 
 impl RankService {
-    fn handle(&self, request: Request, body: &[u8]) -> io::Result<Response> {
+    fn handle(&self, request: Request, body: Vec<u8>) -> io::Result<Response> {
         let parts = self.store.parts_of(self.key);
         let run = self.store.run_store(self.key);
 
         let mut response = Response::default();
         match request {
             Request::Offer { part, page } => {
-                response.body = encode_chunks(&self.offer(&parts, part, page, &decode_chunks(body)?)?);
+                response.body = encode_chunks(&self.offer(&parts, part, page, &decode_chunks(&body)?)?);
             }
-            Request::UploadAddresses => response.addresses = addresses(run.upload_addresses(&decode_chunks(body)?)?),
-            Request::Put { digest } => run.put(&Chunk::new(digest, body.len() as u64), body)?,
-            Request::Confirm => run.confirm(&decode_chunks(body)?)?,
+            Request::UploadAddresses => response.addresses = addresses(run.upload_addresses(&decode_chunks(&body)?)?),
+            Request::Put { digest } => run.put_owned(&Chunk::new(digest, body.len() as u64), body)?,
+            Request::Confirm => run.confirm(&decode_chunks(&body)?)?,
             Request::Keep { part, page, pages, age_ms } => {
                 let written_ms = node_api::time::now_ms().saturating_sub(age_ms);
-                self.keep(&parts, Label { part, page, pages, written_ms }, &decode_chunks(body)?)?;
+                self.keep(&parts, Label { part, page, pages, written_ms }, &decode_chunks(&body)?)?;
                 if matches!(part.name, PartName::Checkpoint(_)) {
                     response.deleted_steps.clone_from(&lock(&parts).deleted_steps);
                 }
             }
             Request::Manifest { digest, offset } => response.body = self.manifest_piece(&parts, &digest, offset)?,
             Request::DownloadAddresses => {
-                response.addresses = addresses(run.download_addresses(&decode_chunks(body)?)?)
+                response.addresses = addresses(run.download_addresses(&decode_chunks(&body)?)?)
             }
-            Request::Get => response.body = run.get(&only_chunk(body)?)?,
+            Request::Get => response.body = run.get(&only_chunk(&body)?)?,
             Request::GetObject => {
-                let chunk = only_chunk(body)?;
+                let chunk = only_chunk(&body)?;
                 match run.get_object(&chunk) {
                     Some((object, key)) => {
                         response.body = object;

@@ -8,8 +8,12 @@ use cpi::ids::ContentDigest;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+
+/// How long a shared copy waits for the next run.
+const SHARED_IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// Collects the copies of one run for [`ArtifactStore::lay_out_from`]. The last clone deletes those that are left.
 #[derive(Debug, Clone, Default)]
@@ -40,6 +44,36 @@ impl PlainCopies {
 
     pub(crate) fn take(&self, digest: &ContentDigest) -> Option<Arc<PlainCopy>> {
         lock(&self.0.0).remove(digest)
+    }
+}
+
+/// Whole copies that the elements of an array get as hard links, each with the time of its last use. All methods block.
+#[derive(Debug, Default)]
+pub(crate) struct SharedCopies(Mutex<BTreeMap<ContentDigest, (PlainCopy, Instant)>>);
+
+impl SharedCopies {
+    /// Creates `path` as a link to the copy of `digest`. Returns false if there is none.
+    pub fn link(&self, digest: &ContentDigest, path: &Path) -> bool {
+        let source = lock(&self.0).get_mut(digest).map(|(copy, used)| {
+            *used = Instant::now();
+            copy.path.clone()
+        });
+        source.is_some_and(|source| std::fs::hard_link(source, path).is_ok())
+    }
+
+    /// Keeps the file at `path` as the copy of `digest`. Nobody may change it.
+    pub fn keep(&self, store: &ArtifactStore, digest: ContentDigest, path: &Path) {
+        let copy = PlainCopy { path: store.draft_path("plain"), start: 0, file: RwLock::default() };
+        if std::fs::hard_link(path, &copy.path).is_ok() {
+            let replaced = lock(&self.0).insert(digest, (copy, Instant::now()));
+            drop(replaced);
+        }
+    }
+
+    pub fn drop_idle(&self) {
+        // Deleting a large file is slow, so it happens after the lock is released.
+        let idle: Vec<_> = lock(&self.0).extract_if(.., |_, (_, used)| used.elapsed() > SHARED_IDLE_MAX).collect();
+        drop(idle);
     }
 }
 

@@ -208,17 +208,7 @@ impl RunChunks {
 
 impl ChunkSink for RunChunks {
     fn put(&self, chunk: &Chunk, bytes: &[u8]) -> io::Result<()> {
-        validate(&[*chunk])?;
-        chunk.verify(bytes)?;
-
-        let space = match self.with_session(|session| session.awaited.get(chunk).cloned()) {
-            Some((space, _)) => space,
-            None => Arc::new(self.store.promise_as_needed()),
-        };
-        let hold = self.store.objects().hold();
-        let id = self.store.objects().write(chunk, bytes, &hold, &space)?;
-        self.with_session(|session| session.received(id, chunk));
-        Ok(())
+        self.put_owned(chunk, adapter_files::buffers::copy_of(bytes))
     }
 }
 
@@ -234,6 +224,20 @@ impl ChunkSource for RunChunks {
 }
 
 impl RunStore for RunChunks {
+    fn put_owned(&self, chunk: &Chunk, bytes: Vec<u8>) -> io::Result<()> {
+        validate(&[*chunk])?;
+        chunk.verify(&bytes)?;
+
+        let space = match self.with_session(|session| session.awaited.get(chunk).cloned()) {
+            Some((space, _)) => space,
+            None => Arc::new(self.store.promise_as_needed()),
+        };
+        let hold = self.store.objects().hold();
+        let id = self.store.objects().write_consuming(chunk, bytes.into(), &hold, &space)?;
+        self.with_session(|session| session.received(id, chunk));
+        Ok(())
+    }
+
     fn offer(&self, chunks: &[Chunk]) -> io::Result<Vec<Chunk>> {
         validate(chunks)?;
         let objects = self.store.objects();

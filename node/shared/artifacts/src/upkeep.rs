@@ -58,6 +58,8 @@ impl Upkeep {
     pub fn purge(&self, proceed: Proceed<'_>) -> io::Result<()> {
         let store = &self.store;
         store.catalog().drop_cache();
+        store.inner.shared_inputs.drop_idle();
+        adapter_files::buffers::release();
         store.objects().purge();
         let saved = store.save_damage().and(store.objects().waiting.save(false));
 

@@ -10,7 +10,7 @@ use crate::shared::{Delivery, FolderSource, StagingRun};
 use adapter_contract::contract::RunKey;
 use adapter_contract::job::{FolderHold, FolderParts, RunMount};
 use adapter_contract::sync::lock;
-use adapter_files::cache::{CacheError, FolderCache};
+use adapter_files::cache::{Base, CacheError, FolderCache};
 use async_trait::async_trait;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
@@ -57,6 +57,14 @@ impl CacheEntry {
             Err(error) => Err(Reason::new(ReasonCode::Internal, error.to_string())),
         }
     }
+}
+
+/// A folder to fill.
+#[derive(Debug, Clone)]
+pub struct Draft {
+    pub path: PathBuf,
+    /// An earlier folder of its lineage, from which it may be built.
+    pub base: Option<Arc<Base>>,
 }
 
 #[derive(Default)]
@@ -154,7 +162,7 @@ impl RegionCache {
         run: &StagingRun,
         path: &str,
         entry: &CacheEntry,
-        fill: impl FnOnce(PathBuf) -> F + Send,
+        fill: impl FnOnce(Draft) -> F + Send,
     ) -> Result<Delivery, Reason> {
         let (features, key) = (run.adapter.job_features(), run.lease.key);
         let can_mount = features.contains(JobFeatures::MOUNTS);
@@ -199,7 +207,7 @@ impl RegionCache {
         cache: &FolderCache,
         holder: RunKey,
         entry: &CacheEntry,
-        fill: impl FnOnce(PathBuf) -> F + Send,
+        fill: impl FnOnce(Draft) -> F + Send,
     ) -> Result<PathBuf, Reason> {
         let (key, size_bytes, here) = (entry.key, entry.size_bytes, cache.clone());
         if let Some(path) = entry.blocking(move || here.hold(key, holder)).await? {
@@ -211,11 +219,16 @@ impl RegionCache {
         }
         // The blocking steps own the turn, because they continue if this future is dropped.
         let here = cache.clone();
-        let ((draft, _reservation), turn) =
-            entry.blocking(move || here.begin(&key, size_bytes).map(|begun| (begun, turn))).await?;
-        fill(draft).await?;
-        let (here, label) = (cache.clone(), entry.label.clone());
         let lineage = entry.lineage;
+        let begin = move || {
+            let (path, reservation) = here.begin(&key, size_bytes)?;
+            let base = lineage.and_then(|lineage| here.base_of(lineage)).map(Arc::new);
+            Ok::<_, CacheError>((Draft { path, base }, reservation, turn))
+        };
+        let (draft, _reservation, turn) = entry.blocking(begin).await?;
+        fill(draft).await?;
+
+        let (here, label) = (cache.clone(), entry.label.clone());
         let publish = move || {
             let _turn = turn;
             here.publish_in_lineage(&key, &label, lineage)

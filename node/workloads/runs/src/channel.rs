@@ -38,6 +38,8 @@ pub struct RunLease {
     pub is_outline: bool,
     /// The job that the task continues.
     pub job: Option<JobId>,
+    /// The user whose task it is, by a pseudonym.
+    pub guest: Option<consensus_core::admission::Guest>,
     /// Time to live of the lease from now.
     pub lease_ttl_ms: u64,
     /// Whether the run is frozen when its lease expires (`on_partition = stop`).

@@ -125,7 +125,8 @@ async fn stage_once(
         return Err(too_large());
     }
     let store = fetcher.store().clone();
-    let lay_out = move || match store.lay_out_from(key, &digests, &copies) {
+    let shared = shared_archives(spec, &manifests);
+    let lay_out = move || match store.lay_out_from(key, &digests, &copies, &shared) {
         Ok(()) => Ok(manifests),
         Err(PutError::Source(source)) => {
             let error = reads::classify(&source);
@@ -138,6 +139,20 @@ async fn stage_once(
         Err(error) => Err(reason_of(&FetchError::Store(error))),
     };
     spawn_blocking(lay_out).await.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
+}
+
+/// The inputs of an array's element that backends only unpack. They may give any other file to the run itself.
+fn shared_archives(spec: &TaskDocument, manifests: &[Manifest]) -> BTreeSet<ContentDigest> {
+    if !spec.env.contains_key(ARRAY_ID_VARIABLE) {
+        return BTreeSet::new();
+    }
+
+    let mut archives: BTreeSet<_> = manifests.iter().flat_map(|it| &it.archives).map(|part| part.digest).collect();
+    let large_files = manifests.iter().flat_map(|it| &it.files).map(|file| file.digest);
+    for digest in large_files.chain(spec.inputs.iter().filter_map(|input| input.digest)) {
+        archives.remove(&digest);
+    }
+    archives
 }
 
 /// Hashes the staged inputs that have list names, unless their backend is known not to trust a digest. Another might keep

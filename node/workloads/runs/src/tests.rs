@@ -153,6 +153,7 @@ fn lease(number: u8, document: &str) -> RunLease {
         lease_ttl_ms: 30_000,
         freeze_on_lapse: true,
         job: None,
+        guest: None,
     }
 }
 

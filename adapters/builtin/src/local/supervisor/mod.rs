@@ -24,6 +24,7 @@ mod root;
 mod run;
 mod sandbox;
 mod scratch;
+mod shared_inputs;
 mod sys;
 mod syscalls;
 mod unlinked;
@@ -91,6 +92,9 @@ pub(crate) struct LaunchHello {
     /// Whether a run owns the files of its image, which it needs in order to be root there.
     #[serde(default)]
     pub owns_images: bool,
+    /// Whether a run's folder can be an overlay of inputs that it shares.
+    #[serde(default)]
+    pub shares_inputs: bool,
 }
 
 /// The state that every supervisor inherits from the launcher.
@@ -145,6 +149,7 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
         host_network_gap: sandbox.abstract_sockets_gap(),
         namespaces: sandbox.has_namespaces(),
         owns_images: sandbox.shared_images.is_none(),
+        shares_inputs: sandbox.can_share_inputs(runs_dir),
     };
     write_message(&mut socket, &hello)?;
     let mut launch = Launch { settings, runs_dir: runs_dir.to_owned(), controllers, sandbox };

@@ -135,6 +135,18 @@ impl Sandbox {
         }
     }
 
+    /// Tries the overlay of shared inputs on the file system of `runs_dir`.
+    pub fn can_share_inputs(&self, runs_dir: &Path) -> bool {
+        if !self.ids.0.is_root() || !self.has_namespaces() {
+            return false;
+        }
+
+        let trial = runs_dir.join(format!(".overlay-{}", std::process::id()));
+        let works = in_child(|| super::shared_inputs::probe(&trial)).is_ok();
+        let _ = std::fs::remove_dir_all(trial);
+        works
+    }
+
     /// Builds the first template, and tries it. `group` is any cgroup beside those of runs.
     pub fn probe_template(&mut self, runs_dir: &Path, group: Option<&RunGroup>) {
         // Without root, all supervisors would have to share the template's user namespace.

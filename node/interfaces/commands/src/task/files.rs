@@ -35,6 +35,7 @@ pub(crate) use originals::fetch_uploads;
 pub(crate) use saved::SavedState;
 
 use crate::output::{Column, Kind, Output, column};
+use adapter_files::folder::DigestCache;
 use adapter_files::folder::Entry;
 use adapter_files::portable::{path_bytes, path_from_bytes};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -61,6 +62,14 @@ pub(crate) fn progress(output: &Output, total: Option<u64>, what: &'static str) 
     };
     let style = ProgressStyle::with_template(template).expect("the template is valid").progress_chars("=> ");
     bar.with_style(style).with_message(what).with_finish(ProgressFinish::AndClear)
+}
+
+/// The digests of a `selection` of the files in `source`, from `$XDG_CACHE_HOME/causeway/digests`. Blocking.
+fn digest_cache(source: &std::path::Path, selection: &str) -> DigestCache {
+    let folder = crate::installed::user_folder("XDG_CACHE_HOME", ".cache");
+    folder.map_or_else(DigestCache::default, |folder| {
+        DigestCache::open(&folder.join("causeway/digests"), source, selection)
+    })
 }
 
 /// Gives listed entries the separator of a run's paths. A manifest names large files by the text of their paths.

@@ -38,6 +38,7 @@ fn lease() -> RunLease {
         lease_ttl_ms: 30_000,
         freeze_on_lapse: false,
         job: None,
+        guest: None,
     }
 }
 

@@ -6,6 +6,7 @@ use crate::error::PutError;
 use crate::layout::{Name, View};
 use crate::sealed::{cut, cut_bytes};
 use crate::store::ArtifactStore;
+use adapter_files::buffers;
 use adapter_files::chunks::{CHUNK_BYTES_MIN, Chunk, ChunkList};
 use adapter_files::sealed::{BundleIndex, BundledArtifact, BundledChunk, FRAME_OVERHEAD_BYTES, SealKey};
 use bytes::Bytes;
@@ -119,7 +120,7 @@ impl Bundle {
         let frames = &self.frames[self.frames.partition_point(|frame| frame.end() <= at)..];
         for frame in frames.iter().take_while(|frame| frame.offset < wanted.end) {
             let content = self.store.read_chunk(self.views[frame.artifact].as_ref(), frame.row, &frame.chunk)?;
-            let part = overlap(frame.offset, frame.key.encrypt_verified(&frame.chunk.digest, &content).into());
+            let part = overlap(frame.offset, buffers::share(frame.key.encrypt_verified(&frame.chunk.digest, &content)));
             if part.len() as u64 == length {
                 return Ok(part);
             }

@@ -15,6 +15,7 @@ use crate::sealed::UNSTATED;
 use crate::store::ArtifactStore;
 use crate::verify::READ_FOR_REUSE_BYTES;
 use adapter_contract::sync::lock;
+use adapter_files::buffers;
 use adapter_files::chunks::{Chunk, ChunkList};
 use adapter_files::store::{Naming, for_each};
 use bytes::Bytes;
@@ -274,7 +275,7 @@ impl Assembly {
         if let Some(plain) = &self.plain {
             plain.write(&bytes, step.offset);
         }
-        *lock(&step.bytes) = Some(bytes.into());
+        *lock(&step.bytes) = Some(buffers::share(bytes));
         Ok(())
     }
 
@@ -286,7 +287,7 @@ impl Assembly {
         let chunk = if matches!(self.name, Name::Aliases) { Chunk::of(&bytes) } else { step.listed };
 
         let id = if matches!(self.name, Name::Content) {
-            objects.write(&chunk, held.insert(bytes), hold, &self.space)?
+            objects.write(&chunk, held.insert(buffers::share(bytes.into())), hold, &self.space)?
         } else {
             objects.write_consuming(&chunk, Cow::Owned(bytes.into()), hold, &self.space)?
         };

@@ -8,8 +8,8 @@ use crate::plain::PlainCopy;
 use crate::progress::FileProgress;
 use crate::protocol::{Answer, Chunked};
 use adapter_contract::sync::lock;
+use adapter_files::buffers;
 use adapter_files::chunks::Chunk;
-use adapter_files::store::OBJECT_OVERHEAD_BYTES;
 use cpi::ids::{ContentDigest, MemberId};
 use node_telemetry::spawn::spawn_blocking;
 use std::collections::{BTreeMap, VecDeque};
@@ -204,10 +204,7 @@ impl Streams {
     }
 
     async fn read(&self, stream: &mut Box<dyn ByteStream>, length: usize) -> Result<Vec<u8>, Interruption> {
-        // The spare capacity lets the store encrypt the chunk where it is.
-        let mut bytes = vec![0; length + OBJECT_OVERHEAD_BYTES as usize];
-        bytes.truncate(length);
-
+        let mut bytes = buffers::zeroed(length);
         let pacer = &self.limits.receive;
         let mut filled = 0;
         while filled < length {

@@ -8,8 +8,8 @@ use crate::error::PutError;
 use crate::layout::Name;
 use crate::projects::ProjectArtifacts;
 use crate::usage::{LINGER, Reservation};
+use adapter_files::buffers;
 use adapter_files::chunks::{CHUNK_BYTES_MAX, Chunk, ChunkList};
-use adapter_files::store::chunk_buffer;
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
@@ -83,7 +83,7 @@ impl BodyReader {
 
     /// Reads `length` bytes, or fewer if the body ends.
     async fn read(&mut self, length: usize) -> Result<Vec<u8>, PutError> {
-        let mut bytes = chunk_buffer(length.min(CHUNK_BYTES_MAX));
+        let mut bytes = buffers::take(length.min(CHUNK_BYTES_MAX));
         while bytes.len() < length {
             if self.rest.is_empty() {
                 let next = tokio::time::timeout(BODY_TIMEOUT, self.pieces.next()).await;

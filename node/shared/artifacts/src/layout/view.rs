@@ -3,6 +3,7 @@
 use super::Layout;
 use crate::objects::{Hold, Loan, Objects, THREADS};
 use adapter_contract::sync::lock;
+use adapter_files::buffers;
 use adapter_files::store::{Chunk, Content, FolderManifest, for_each};
 use bytes::Bytes;
 use node_storage::encrypted::content::{Access, Ranges, Source};
@@ -126,7 +127,7 @@ impl View {
         // Another region requests each chunk once, and several at a time.
         if access == Access::Random && (self.is_body || is_whole) {
             let (chunk, id) = &self.layout.table.rows[row];
-            return self.objects.read(*id, chunk).map(Bytes::from);
+            return self.objects.read(*id, chunk).map(buffers::share);
         }
 
         let mut cache = lock(&self.cache);
@@ -145,7 +146,7 @@ impl View {
         let loaded = Mutex::new(Vec::new());
         for_each(&rows, count, &|row| {
             let (chunk, id) = &self.layout.table.rows[*row];
-            let bytes = Bytes::from(self.objects.read(*id, chunk)?);
+            let bytes = buffers::share(self.objects.read(*id, chunk)?);
             lock(&loaded).push((*row, bytes));
             Ok(())
         })?;
@@ -187,9 +188,9 @@ impl Ranges for View {
                 return Ok(wanted);
             }
 
-            let joined = joined.get_or_insert_with(|| vec![0; length as usize]);
+            let joined = joined.get_or_insert_with(|| buffers::zeroed(length as usize));
             joined[segment.start.saturating_sub(at) as usize..][..wanted.len()].copy_from_slice(&wanted);
         }
-        Ok(joined.unwrap_or_else(|| vec![0; length as usize]).into())
+        Ok(buffers::share(joined.unwrap_or_else(|| buffers::zeroed(length as usize))))
     }
 }

@@ -18,6 +18,8 @@ pub(crate) use window::Loan;
 
 use crate::room::Promise;
 use crate::upkeep::Proceed;
+use adapter_files::buffers;
+use adapter_files::chunks::CHUNK_BYTES_MAX;
 use adapter_files::store::{Chunk, ChunkKey, Direct, OBJECT_OVERHEAD_BYTES, ReadError, ReadFault, for_each};
 use index::{Fault, Index, State};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
@@ -26,7 +28,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -221,7 +223,7 @@ impl Objects {
         hold.add(id, chunk.size_bytes);
 
         let _turn = self.index.take_turn(id);
-        if self.can_read(id, chunk) && self.fetch(id).is_ok_and(|(stored, _)| stored == *bytes) {
+        if self.can_read(id, chunk) && self.fetch(id).is_ok_and(|(stored, _)| buffers::share(stored) == *bytes) {
             space.redeem(chunk.size_bytes);
             return Ok(id);
         }
@@ -245,6 +247,8 @@ impl Objects {
             Cow::Owned(bytes) => key.encrypt_in_place(bytes)?,
         };
         self.write_file(id, &object)?;
+        buffers::recycle(object);
+
         space.redeem(chunk.size_bytes);
         self.index.set_state(id, State::Unsynced);
         if self.active_engine().is_some() {
@@ -408,7 +412,13 @@ fn object_bytes(chunk: &Chunk) -> u64 {
 
 /// Reports an unreadable sector as damage.
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    std::fs::read(path).map_err(|error| match error.raw_os_error() {
+    let read = || {
+        let mut file = File::open(path)?;
+        let mut object = buffers::take(file.metadata()?.len().min(CHUNK_BYTES_MAX as u64) as usize);
+        file.read_to_end(&mut object).map(|_| object)
+    };
+
+    read().map_err(|error| match error.raw_os_error() {
         Some(nix::libc::EIO) => io::Error::new(io::ErrorKind::InvalidData, error),
         _ => error,
     })

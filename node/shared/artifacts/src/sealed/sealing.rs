@@ -149,7 +149,7 @@ impl ArtifactStore {
     /// The verified content of a row of `view` or, without one, of the artifact `chunk`. Blocking.
     pub(crate) fn read_chunk(&self, view: Option<&View>, row: usize, chunk: &Chunk) -> io::Result<Bytes> {
         if let Some(view) = view {
-            return self.objects().read(view.layout.table.rows[row].1, chunk).map(Bytes::from);
+            return self.objects().read(view.layout.table.rows[row].1, chunk).map(adapter_files::buffers::share);
         }
 
         // A file of an early release is not authenticated on the disk.

@@ -91,7 +91,7 @@ async fn stage(fetcher: &ArtifactFetcher, digest: ContentDigest) -> (Transfer, V
     let wanted = Wanted::new(TASK, digest, u64::MAX).decrypting_into(&copies);
     let transfer = fetcher.fetch_wanted(THERE, THERE, &wanted).await.unwrap();
     assert_eq!(std::fs::read_dir(store.root().join("partial")).unwrap().count(), 1, "the plain copy");
-    store.lay_out_from(key, &[digest], &copies).unwrap();
+    store.lay_out_from(key, &[digest], &copies, &Default::default()).unwrap();
     (transfer, std::fs::read(store.input_path(key, &digest)).unwrap())
 }
 

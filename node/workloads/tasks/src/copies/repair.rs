@@ -36,6 +36,8 @@ pub enum Subject {
     SealedInputs(TaskId),
     /// The copies that a region stores of this home's datasets and snapshots.
     DatasetsIn(MemberId),
+    /// The copies of one version of a dataset, from its creation until the next scan.
+    NewDataset(TaskId),
 }
 
 /// What a check found.

@@ -144,6 +144,7 @@ impl Driver {
                 is_outline: grant.is_outline && opened.is_none(),
                 document: opened.unwrap_or(grant.document),
                 job: grant.job,
+                guest: grant.guest,
                 lease_ttl_ms: grant.lease_ttl_ms,
                 freeze_on_lapse: grant.freeze_on_lapse,
             })

@@ -81,6 +81,11 @@ trait LogSource: Clone + Send + Sync + 'static {
     fn read(&self, run: Option<u32>, offset: u64) -> impl Future<Output = Result<LogPiece, ApiError>> + Send;
     fn ended_runs(&self) -> Vec<RunView>;
     fn is_task_ended(&self) -> bool;
+
+    /// Waits for the task's next event, such as the start or the end of a run.
+    fn next_event(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
 }
 
 /// Which log of a task is read.
@@ -116,6 +121,18 @@ impl LogSource for Log {
 
     fn is_task_ended(&self) -> bool {
         self.service.get(self.task).is_ok_and(|task| is_ended(&task.state))
+    }
+
+    async fn next_event(&self) {
+        let mut events = self.service.watch();
+        while let Ok((_, event)) = events.recv().await {
+            if event.task == self.task {
+                return;
+            }
+        }
+
+        // This reader lags behind the events, so it relies on its polls.
+        std::future::pending().await
     }
 }
 
@@ -369,11 +386,11 @@ async fn follow_log(
             Err(_) if log.is_task_ended() => return Ok(()),
             Err(_) => {}
         }
-        tokio::select! {
+        pause = tokio::select! {
             () = sink.closed() => return Err(ReaderGone),
-            () = tokio::time::sleep(pause) => {}
-        }
-        pause = (pause * 2).min(LOG_PAUSE.1);
+            () = tokio::time::sleep(pause) => (pause * 2).min(LOG_PAUSE.1),
+            () = log.next_event() => LOG_PAUSE.0,
+        };
     }
 }
 

@@ -45,6 +45,7 @@ impl Supervision<'_> {
             (&self.record.request, [folder::WORK, folder::OUTPUTS].map(|name| self.folder.path(name)));
         let mut ending = Ending::new(work, archives, request.outputs.clone(), &self.record.options);
         ending.rank = self.rank;
+        ending.layers = self.layers.clone();
         ending.killed = self.leftovers.clone();
         ending.temporary = vec![
             TemporaryFolder::tmp(self.folder.path(folder::TMP)),

@@ -21,7 +21,7 @@ use super::logs::Logs;
 use super::namespaces::Namespaces;
 use super::scratch::Scratch;
 use super::volumes::RunVolume;
-use super::{Launch, block, sys};
+use super::{Launch, block, shared_inputs, sys};
 use crate::command::termination::Termination;
 use crate::local::container::{Access, Image, Pull};
 use crate::local::folder::{Control, Notice, NoticeState, RunFolder, RunRecord, SupervisorId};
@@ -29,6 +29,7 @@ use crate::local::group::RunGroup;
 use crate::local::{clock, folder, own_network, secrets};
 use adapter_contract::contract::{RunEnd, Usage};
 use adapter_contract::job::RunSecrets;
+use adapter_files::outputs::Layers;
 use adapter_files::outputs::report::KilledProcesses;
 use adapter_files::remote::UploadEvent;
 use adapter_files::space::InodeWatch;
@@ -138,6 +139,8 @@ struct Supervision<'a> {
     record: RunRecord,
     secrets: RunSecrets,
     image: Option<Image>,
+    /// Set if the run's folder is an overlay of its array's inputs.
+    layers: Option<Layers>,
     group: Option<RunGroup>,
     namespaces: Namespaces,
     control: UnixDatagram,
@@ -259,6 +262,12 @@ impl<'a> Supervision<'a> {
         {
             return failed(ReasonCode::ChipUnavailable, why);
         }
+        let layers = match shared_inputs::mount_if_shared(&folder, record.uid) {
+            Ok(layers) => layers,
+            Err(error) => {
+                return failed(ReasonCode::AdapterDown, format!("failed to mount the array's inputs: {error}"));
+            }
+        };
         let volumes = match RunVolume::all(&record) {
             Ok(volumes) => volumes,
             Err(reason) => return Ok(Err(reason)),
@@ -290,6 +299,7 @@ impl<'a> Supervision<'a> {
             name,
             secrets,
             image,
+            layers,
             group,
             namespaces,
             control,

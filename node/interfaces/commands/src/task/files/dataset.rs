@@ -6,14 +6,14 @@ use super::partial::{Download, download};
 use super::reuse::LocalFiles;
 use super::upload::Inputs;
 use super::verifier::Verifier;
-use super::{credentials_warning, progress, some_of, use_slashes};
+use super::{credentials_warning, digest_cache, progress, some_of, use_slashes};
 use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::Output;
 use adapter_files::archive::{ArchiveError, Limits, UnpackOptions, move_file, place_file, unpack_only};
 use adapter_files::folder::{
     ArchivePart, Entry, EntryKind, FilePart, IGNORE_FILE, MANIFEST_BYTES_MAX, Manifest, Selection, SourceFile,
-    digest_of, list_dataset, split_for_upload,
+    digest_of, list_dataset, split,
 };
 use adapter_files::portable::{local_path, mode_of};
 use anyhow::anyhow;
@@ -27,6 +27,8 @@ use std::sync::Arc;
 
 /// The most files, folders and links in a dataset. Listing them takes about 1 KiB of memory each.
 const ENTRIES_MAX: u64 = 20_000_000;
+/// Uploads and downloads of a dataset share their cache of digests.
+pub(super) const SELECTION: &str = "dataset";
 
 fn refused(error: ArchiveError) -> CliError {
     let hint = match error {
@@ -87,8 +89,10 @@ pub(crate) async fn prepare_folder(
     }
     let bar = progress(output, None, "reading");
     let mut inputs = Inputs::default();
-    let split = split_for_upload(&entries, &|count| bar.inc(count), &mut inputs.archive_chunks);
+    let mut cache = digest_cache(source, SELECTION);
+    let split = split(&entries, &|count| bar.inc(count), &mut cache, &mut inputs.archive_chunks);
     let (manifest, parts) = split.map_err(refused)?;
+    cache.save();
     bar.finish_and_clear();
     drop(entries);
     new.size_bytes = Some(parts.iter().map(|part| part.size_bytes).sum::<u64>() + manifest.size_bytes);

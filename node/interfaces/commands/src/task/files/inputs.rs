@@ -4,7 +4,7 @@
 use super::list_names::{list_names, renamed_manifest};
 use super::saved::{EarlierFiles, SavedState};
 use super::upload::Inputs;
-use super::{credentials_warning, progress, some_of, use_slashes};
+use super::{credentials_warning, digest_cache, progress, some_of, use_slashes};
 use crate::exit::CliError;
 use crate::output::Output;
 use adapter_files::archive::ArchiveError;
@@ -246,8 +246,12 @@ impl Reader<'_> {
         let path = if is_stdin(from) { PathBuf::from("/dev/stdin") } else { self.locate(from) };
         let wrong = |why: &dyn std::fmt::Display| CliError::usage(format!("{label}: {}: {why}", path.display()));
         let (file, is_executable) = self.open(&path).map_err(|error| wrong(&error))?;
-        let part =
-            Part::of(Content::File(file), &|count| self.bar.inc(count)).map_err(|error| refused(&label, &error))?;
+
+        let mut cache = digest_cache(&path, "file");
+        let part = Part::of_cached(Content::File(file), &|count| self.bar.inc(count), &mut cache);
+        let part = part.map_err(|error| refused(&label, &error))?;
+        cache.save();
+
         let is_list_name = |stated| part.content.chunks().is_some_and(|list| list.name(part.digest) == stated);
         if input.digest == Some(part.digest) {
             self.inputs.demanded.insert(part.digest);
@@ -378,8 +382,10 @@ impl Reader<'_> {
             self.say(format!("{label}: {note}: {}", some_of(paths)));
         }
         let chunks = &mut self.inputs.archive_chunks;
-        let split = listing.split_for_upload(path, &mut self.index, &|count| self.bar.inc(count), chunks);
+        let mut cache = digest_cache(source, &format!("input {is_named} {}", pattern.as_deref().unwrap_or_default()));
+        let split = listing.split(path, &mut self.index, &|count| self.bar.inc(count), &mut cache, chunks);
         let (manifest, parts) = split.map_err(|error| refused(label, &error))?;
+        cache.save();
 
         let listed = || renamed_manifest(&manifest, &list_names(&parts, chunks)).map(|manifest| manifest.digest);
         if *stated == Some(manifest.digest) {

@@ -1,9 +1,10 @@
 //! Finds what a download need not fetch, in the local files that it replaces.
 
+use super::digest_cache;
 use super::partial::FOLDER;
 use adapter_files::chunks::{CHUNKED_BYTES_MIN, Chunk};
 use adapter_files::folder::{
-    Content, Entry, EntryKind, FilePart, Manifest, Part, Selection, SourceFile, list_dataset, split,
+    ArchiveChunks, Content, Entry, EntryKind, FilePart, Manifest, Part, Selection, SourceFile, list_dataset, split,
 };
 use cpi::ids::ContentDigest;
 use indicatif::ProgressBar;
@@ -27,22 +28,31 @@ pub(super) struct LocalFiles {
 impl LocalFiles {
     /// Reads the file at `path`, or the large files below it, for a download of `size_bytes`.
     pub fn of_output(path: &Path, size_bytes: u64) -> Self {
+        let mut cache = digest_cache(path, "output");
         let hash = |entry: Entry| match entry.kind {
             EntryKind::File(file) if file.size_bytes() >= CHUNKED_BYTES_MIN => {
-                Part::of(Content::File(file), &|_| ()).ok()
+                Part::of_cached(Content::File(file), &|_| (), &mut cache).ok()
             }
             _ => None,
         };
-        Self::of(entries_at(path, size_bytes).into_iter().filter_map(hash).collect(), Vec::new())
+        let parts = entries_at(path, size_bytes).into_iter().filter_map(hash).collect();
+
+        cache.save();
+        Self::of(parts, Vec::new())
     }
 
     /// Splits `folder` as an upload would, for a dataset of `size_bytes`.
     pub fn of_dataset(folder: &Path, size_bytes: u64, bar: &ProgressBar) -> Self {
         let mut entries = entries_at(folder, size_bytes);
         super::use_slashes(&mut entries);
-        let Ok((manifest, parts)) = split(&entries, &|count| bar.inc(count)) else {
+
+        let mut cache = digest_cache(folder, super::dataset::SELECTION);
+        let Ok((manifest, parts)) = split(&entries, &|count| bar.inc(count), &mut cache, &mut ArchiveChunks::new())
+        else {
             return Self::default();
         };
+        cache.save();
+
         let manifest = if let Content::Bytes(bytes) = &manifest.content { Manifest::parse(bytes).ok() } else { None };
         Self::of(parts, manifest.map(|manifest| manifest.files).unwrap_or_default())
     }

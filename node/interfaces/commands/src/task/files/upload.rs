@@ -6,6 +6,7 @@ use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::{Output, bytes};
 use adapter_files::archive::ArchiveError;
+use adapter_files::buffers;
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use adapter_files::folder::{ArchiveChunks, Content, FileIndex, Part};
 use bytes::Bytes;
@@ -203,7 +204,7 @@ struct PieceWriter(mpsc::Sender<io::Result<Bytes>>);
 
 impl io::Write for PieceWriter {
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        self.0.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        self.0.blocking_send(Ok(buffers::share(buffers::copy_of(piece)))).map_err(|_| io::ErrorKind::BrokenPipe)?;
         Ok(piece.len())
     }
 
