@@ -4,9 +4,9 @@ use cpi::task::Durability;
 use e2e::bench::checkpoint::Part;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
-    access, array, available, billing, checkpoint, checkpoint_copy, etcd, fifty, files, flood, gossip, idle, inventory,
-    lists, memory, million, network, overload, place, plugins, predict, reads, receipts, resolve, standby, thirty,
-    transfers, workers, writes,
+    access, array, available, billing, checkpoint, checkpoint_copy, etcd, everyday, fifty, files, flood, gossip, idle,
+    inventory, lists, memory, million, network, overload, place, plugins, predict, reads, receipts, resolve, standby,
+    thirty, transfers, workers, writes,
 };
 use std::process::ExitCode;
 
@@ -27,6 +27,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench lists [COUNT] [KEEP_SECONDS]     list times with COUNT tasks and identifiers; then keeps the node for a browser
        bench receipts [COUNT]                 filtered lists of receipts and invoices with COUNT receipts
        bench million [IDENTIFIERS] [POOL_PERCENT]  resolve, search, restart and new replicas with a large registry
+       bench everyday [MIB] [FILES] [ELEMENTS]  run, data put, a dataset's use, data get, an output and a sweep, beside rsync
        bench input [MIB]                      staging of one input in another region, compared with curl plus sha256sum
        bench folder [FILES]                   staging of a folder of small files in another region
        bench dataset [FILES] [KIB] [DISTINCT]  the upload of a dataset, its first run in another region, and cached runs
@@ -129,6 +130,10 @@ fn main() -> ExitCode {
             Some("lists") => lists::run(or(1, 100_000).max(1), or(2, 0)).await.map(Some),
             Some("receipts") => receipts::run(or(1, 300_000)).await.map(Some),
             Some("million") => million::run(or(1, 1_000_000), or(2, 20)).await.map(Some),
+            Some("everyday") => {
+                let sizes = everyday::Sizes { mib: or(1, 1024), files: or(2, 50_000), elements: or(3, 200) };
+                everyday::run(sizes).await.map(Some)
+            }
             Some("input") => files::large(or(1, 2048)).await.map(Some),
             Some("folder") => files::small(or(1, 10_000).max(1)).await.map(Some),
             Some("dataset") => files::dataset(or(1, 160).max(1), or(2, 65_536), or(3, u64::MAX).max(1)).await.map(Some),

@@ -10,6 +10,7 @@ pub mod checkpoint;
 pub mod checkpoint_copy;
 pub mod cities;
 pub mod etcd;
+pub mod everyday;
 pub mod fifty;
 pub mod files;
 pub mod flood;

@@ -92,6 +92,7 @@ pub fn command(data_dir: &Path, arguments: &[&str]) -> anyhow::Result<Command> {
     command.env("XDG_CONFIG_HOME", data_dir);
     // Keeps tickets out of the home folder, and those of different nodes apart.
     command.env("XDG_STATE_HOME", data_dir.with_extension("state"));
+    command.env("XDG_CACHE_HOME", data_dir.with_extension("cache"));
     for name in ["CAUSEWAY_ADDR", "CAUSEWAY_TOKEN", "CAUSEWAY_CONTEXT"] {
         command.env_remove(name);
     }
