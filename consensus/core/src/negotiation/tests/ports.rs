@@ -127,6 +127,18 @@ fn the_regions_own_tasks_do_not_starve_a_gang_that_waits() {
 }
 
 #[test]
+fn tasks_that_wait_for_ports_do_not_hold_up_one_with_its_own_network() {
+    let mut net = regions(true);
+    assert!(submit(&mut net, 1, ORIGIN, 1, &gang()));
+    assert!(!submit(&mut net, 2, ORIGIN, 2, &gang()));
+    pass(&mut net, 700);
+    assert!(!submit(&mut net, 3, PROVIDER, 1, &json!({ "max_runtime": "5h", "resources": { "cpu": 1 } })));
+    pass(&mut net, 10);
+
+    assert!(submit(&mut net, 4, ORIGIN, 2, &json!({ "max_runtime": "5h", "resources": { "cpu": 1 } })));
+}
+
+#[test]
 fn a_spot_gang_gives_way_to_a_task_that_could_reach_its_ports() {
     let mut net = regions(true);
     let details = PoolDetails { spot: SpotTerms::new(600, 20_000, 0).ok(), ..PoolDetails::default() };

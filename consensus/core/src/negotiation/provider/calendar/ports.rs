@@ -60,6 +60,17 @@ impl Provider {
         self.open_ports(lease.span.owner, place, &lease.record.each(), 1 + lease.record.seats.others.len())
     }
 
+    /// Whether a task has a network of its own, and leaves enough room for one that needs the machines' network.
+    pub(super) fn passes_by(&self, (claim, way): (&Claim, &Way), (other, wanted): (&Claim, &Way)) -> bool {
+        let (pool, class) = way.place;
+        let both = way.each.saturating_add(&wanted.each);
+        let servers = 0..self.capacity.pool(pool).classes[usize::from(class)].servers;
+
+        self.ports_of_claim(claim, way).is_none()
+            && self.ports_of_claim(other, wanted).is_some()
+            && servers.filter(|server| self.has_free(way.place, *server, &both)).count() >= wanted.ranks as usize
+    }
+
     /// Whether another owner has ports on one of the servers of `lease`.
     pub(in crate::negotiation::provider) fn meets_other_owner(&self, lease: &Lease) -> bool {
         self.capacity.find(&lease.record.target).is_some_and(|place| {

@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 
 /// Spot tasks leave one of so many chips idle.
 const HEADROOM_DIVISOR: u64 = 100;
+const SHARES_NETWORK: &str = ", but it would share its servers' network with another user's tasks";
 
 /// A task as the calendar sees it.
 #[derive(Debug, Clone, Copy)]
@@ -155,6 +156,7 @@ impl Provider {
             && self.calendar.listed.contains_key(&other.task)
             && starts.max().is_some_and(|start| start < claim.end())
             && self.turn(claim.now.mono, other, wanted).group < self.turn(claim.now.mono, claim, way).group
+            && !self.passes_by((claim, way), (other, wanted))
     }
 
     /// The servers that a spot task must leave alone, because a hundredth of the class's chips stays idle next to
@@ -345,6 +347,8 @@ impl Provider {
             2.. if !is_free => format!("{name} does not have {ranks} servers with enough free capacity"),
             _ => format!("{name} has {largest} on its freest server"),
         };
+        let shares_network =
+            || is_free && !self.servers_of_other_owners(place, self.ports_of_claim(claim, &way), |_| false).is_empty();
         let mut cause = Cause::Other;
         let own = self.calendar.reservations.iter().find(|it| it.holder.task == claim.task && it.is_firm);
         if let Some(obstacle) = self.booking_obstacle(claim, ranks) {
@@ -364,6 +368,9 @@ impl Provider {
         } else if let Some(own) = own {
             let within = elapsed_in_words(own.start.since_ms(now));
             let servers = if own.spare.len() == 1 { "a server is" } else { "servers are" };
+            if shares_network() {
+                detail += SHARES_NETWORK;
+            }
             detail += &format!("; {servers} reserved for this task, and will be free within {within}");
             cause = Cause::Promised;
         } else if let Some(host) = claim.host {
@@ -374,10 +381,8 @@ impl Provider {
         } else if is_free && !self.headroom_servers(claim, &way).is_empty() {
             detail += ", but the last free chips are kept for guaranteed tasks";
             cause = Cause::Reserved;
-        } else if is_free
-            && !self.servers_of_other_owners(place, self.ports_of_claim(claim, &way), |_| false).is_empty()
-        {
-            detail += ", but it would share its servers' network with another user's tasks";
+        } else if shares_network() {
+            detail += SHARES_NETWORK;
             cause = Cause::Reserved;
         } else if is_free {
             detail += match (claim.span.booking, self.bookings_in(place).next()) {
