@@ -68,7 +68,16 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("libp2p_stream", &["node/base/mesh/"]),
     ("openraft", &["consensus/raft/"]),
     ("rocksdb", &["consensus/store/"]),
-    ("bincode", &["consensus/base/src/codec.rs", "tests/golden/"]),
+    // The two caches are local files that can be rebuilt, and that exceed the codec's limit.
+    (
+        "bincode",
+        &[
+            "consensus/base/src/codec.rs",
+            "tests/golden/",
+            "adapters/files/src/cache/versions.rs",
+            "adapters/files/src/folder/digest_cache.rs",
+        ],
+    ),
     ("landlock", &["adapters/builtin/src/local/"]),
     ("seccompiler", &["adapters/builtin/src/local/"]),
     (
