@@ -38,6 +38,8 @@ pub struct HostReport {
     pub check: Option<Problem>,
     /// That check is running.
     pub is_checking: bool,
+    /// The addresses of all its interfaces. Empty if they are not known.
+    pub addresses: BTreeSet<std::net::IpAddr>,
 }
 
 impl HostReport {

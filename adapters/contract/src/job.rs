@@ -6,7 +6,7 @@ use crate::vault::Secret;
 use cpi::ids::ContentDigest;
 use cpi::task::job::{Download, JobFeatures, Upload};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 /// The variable of a run's `env` that names the region in which the task was submitted.
@@ -72,6 +72,9 @@ pub struct RunOptions {
     /// Set if the task is another region's. It needs no job feature.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub guest: Option<GuestIsolation>,
+    /// For a guest's rank: every address of its gang's machines, which alone may connect to it. Empty if some are not known.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub rank_hosts: BTreeSet<std::net::IpAddr>,
     /// Whether the inputs' `source` files were verified, exist for this run alone, and are deleted once it has started.
     /// A backend in the node's process may then give the files themselves to the run, instead of copies.
     #[serde(skip)]

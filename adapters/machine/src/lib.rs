@@ -21,7 +21,7 @@ pub use accelerators::{
 pub use config::{LocalConfig, PluginMounts, UidRange};
 pub use discover::{FoundPlugin, discover};
 pub use images::{Engine, ImageOptions};
-pub use links::{Links, RdmaPort};
+pub use links::{Links, RdmaPort, interface_addresses};
 pub use network::{NFT, Network, SLIRP, program};
 pub use program::{copy_and_hash, hash};
 pub use sandbox::{Destination, InvalidDestination, SandboxOptions};

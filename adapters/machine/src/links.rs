@@ -1,7 +1,9 @@
 //! The state of a machine's network interfaces and RDMA ports.
 
 use adapter_contract::Fabric;
+use nix::ifaddrs::InterfaceAddress;
 use nix::net::if_::InterfaceFlags;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -31,11 +33,10 @@ impl Links {
         let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
         let running = interfaces.filter(|interface| interface.flags.contains(InterfaceFlags::IFF_RUNNING));
         let addresses = running.filter_map(|interface| {
-            let address = interface.address?;
-            let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
             // An interface gets a link-local address without being configured.
-            let v6 = address.as_sockaddr_in6().map(|v6| v6.ip()).filter(|v6| !v6.is_unicast_link_local());
-            Some((interface.interface_name, v4.or(v6.map(IpAddr::V6))?))
+            let address =
+                address_of(&interface).filter(|it| !matches!(it, IpAddr::V6(v6) if v6.is_unicast_link_local()))?;
+            Some((interface.interface_name, address))
         });
 
         Self { addresses: addresses.collect(), ports: ports(Path::new("/sys/class/infiniband")) }
@@ -67,6 +68,17 @@ impl Links {
         let missing = fabric.files.iter().find(|path| !path.exists())?;
         Some(format!("the fabric's file {} is missing", missing.display()))
     }
+}
+
+/// Every address from which this machine could connect to another, also of interfaces that are down for now.
+pub fn interface_addresses() -> BTreeSet<IpAddr> {
+    nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|interface| address_of(&interface)).collect()
+}
+
+fn address_of(interface: &InterfaceAddress) -> Option<IpAddr> {
+    let address = interface.address.as_ref()?;
+    let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
+    v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
 }
 
 fn ports(class: &Path) -> Vec<RdmaPort> {

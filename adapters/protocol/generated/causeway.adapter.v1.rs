@@ -2709,6 +2709,9 @@ pub struct HostReport {
     pub listing_failure: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, tag = "4")]
     pub shutting_down: bool,
+    /// The IP addresses of all the machine's interfaces.
+    #[prost(string, repeated, tag = "5")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChipReport {
@@ -5878,6 +5881,9 @@ pub struct JobOptions {
     /// Set if the task is another region's.
     #[prost(message, optional, tag = "9")]
     pub guest: ::core::option::Option<GuestIsolation>,
+    /// For a guest's rank: every IP address of its gang's machines. Empty if some are not known.
+    #[prost(string, repeated, tag = "10")]
+    pub rank_hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GuestIsolation {

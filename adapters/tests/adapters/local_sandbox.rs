@@ -34,6 +34,7 @@ macro_rules! for_both_users {
 
 mod arrays;
 mod environment;
+mod firewall;
 mod guests;
 mod jobs;
 mod starts;

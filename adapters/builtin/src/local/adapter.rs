@@ -3,14 +3,15 @@
 use super::check::OperatorCheck;
 use super::container::{EngineState, IMAGE_DIGEST};
 use super::disk::DiskCheck;
+use super::firewall::{self, Firewall};
 use super::folder::Control;
 use super::group::Controllers;
-use super::known::{Known, Runs, listen, lock, watch};
+use super::known::{Runs, listen, lock, watch};
 use super::launcher::Launcher;
-use super::prepare::{check, check_options, disk_error, remove_tree};
+use super::prepare::{disk_error, remove_tree};
 use super::supervisor::LaunchHello;
 use super::uids::UidPool;
-use super::{Network, Warning, folder, mounts, own_network, secrets, shared, shared_inputs, shutdown, space, uids};
+use super::{Network, Warning, folder, mounts, secrets, shared, shared_inputs, shutdown, space, uids};
 use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
@@ -23,7 +24,6 @@ use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::Capabilities;
 use adapter_contract::usage::Sample;
 use adapter_contract::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeRequest};
-use adapter_contract::{check_shared_folder, has_shared_folder};
 use adapter_files::log;
 use adapter_machine::{Accelerators, LocalConfig};
 use async_trait::async_trait;
@@ -47,9 +47,6 @@ const LOG_CHUNK_BYTES_MAX: usize = 4 << 20;
 
 /// How long `cancel` waits for `submit` to finish preparing the run's folder.
 const FILLING_MAX: std::time::Duration = std::time::Duration::from_secs(5);
-
-/// How long a run waits for a check of its chips. If the tool is slower, the previous check counts.
-const CHIP_CHECK_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// How long a call about a volume waits for the disk. A deletion continues afterwards.
 const VOLUME_CALL_MAX: std::time::Duration = std::time::Duration::from_secs(8);
@@ -103,11 +100,7 @@ impl LocalAdapter {
                 *path = std::path::absolute(&*path).map_err(folder_error(path))?;
             }
             let uids = if nix::unistd::geteuid().is_root() {
-                let range = match config.uids {
-                    Some(range) => range,
-                    None => uids::claim(&config.runs_dir).map_err(OpenLocalError::Uids)?,
-                };
-                Some(UidPool::new(range))
+                Some(config.uids.map_or_else(|| uids::claim(&config.runs_dir), Ok).map_err(OpenLocalError::Uids)?)
             } else {
                 None
             };
@@ -141,7 +134,8 @@ impl LocalAdapter {
                 config,
                 runs_dir,
                 runs: Mutex::default(),
-                uids: Mutex::new(uids),
+                uids: Mutex::new(uids.map(UidPool::new)),
+                firewall: uids.map(|range| Firewall::new(range.first)),
                 hello: Mutex::new(Err("not started yet".to_owned())),
                 events,
                 socket,
@@ -156,6 +150,7 @@ impl LocalAdapter {
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(space::keep_headroom(Arc::clone(&inner))));
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(Arc::clone(&inner.resume).keep_swept()));
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(shared_inputs::keep_swept(Arc::clone(&inner))));
+            tokio::spawn(cancelled.clone().run_until_cancelled_owned(firewall::keep_loaded(Arc::clone(&inner))));
             inner.start_due_check();
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(Arc::clone(&inner).keep_checked()));
             if inner.cache.is_some() {
@@ -200,7 +195,7 @@ impl LocalAdapter {
         !pools.is_empty() && pools.iter().all(|pool| self.inner.launcher.network_of(&pool.name) == Network::None)
     }
 
-    fn has_namespaces(&self) -> bool {
+    pub(super) fn has_namespaces(&self) -> bool {
         lock(&self.inner.hello).as_ref().is_ok_and(|hello| hello.namespaces)
     }
 
@@ -360,6 +355,7 @@ impl Adapter for LocalAdapter {
             self.inner.start_due_check();
         }
         let mut report = accelerators.report();
+        report.addresses = adapter_machine::interface_addresses();
         self.inner.check.add_to(&mut report);
         for run in lock(runs).values() {
             run.shares.keys().for_each(|id| add_run(&mut report, id, run.key));
@@ -471,98 +467,8 @@ impl Adapter for LocalAdapter {
             .map_err(|error| AdapterError::passing(ReasonCode::Internal, format!("failed to purge the cache: {error}")))
     }
 
-    async fn submit_job(&self, mut request: RunRequest, mut options: RunOptions) -> Result<RunStatus, AdapterError> {
-        check(&request)?;
-        if !options.mounts.is_empty() && !self.has_namespaces() {
-            return Err(AdapterError::unsupported("mount folders without a mount namespace"));
-        }
-        check_shared_folder(&request, self.job_features())?;
-        mounts::resolve(&self.inner, &mut options.mounts)?;
-        check_options(&request, &options)?;
-        adapter_contract::contract::on_one_server(&request)?;
-        let (pools, has_namespaces) = (self.offered_pools(), self.has_namespaces());
-        let pool_network = match (self.inner.launcher.chosen_network(&request.pool), options.guest) {
-            (None, Some(guest)) => own_network::of_guest(guest, &request, &pools, has_namespaces)?,
-            (chosen, _) => chosen.unwrap_or_default(),
-        };
-        own_network::drop_if_impossible(pool_network, &mut request, has_namespaces);
-        adapter_contract::contract::fits_class(&pools, &request)?;
-        if let Some(image) = &request.image {
-            self.inner.engine.admit(image, &self.inner.config.images, has_namespaces).await?;
-            self.inner.config.images.admit_user(&request, self.job_features())?;
-        }
-        let key = request.key;
-        let name = folder::name_of(&key);
-        if self.inner.state_of(&name).is_none() {
-            let began = std::time::Instant::now();
-            self.inner.check.yield_to_run().await?;
-            if request.need.chip_milli > 0 {
-                let _ = tokio::time::timeout(CHIP_CHECK_WAIT, self.inner.accelerators.recheck()).await;
-            }
-            request.lease_ttl_ms = request.lease_ttl_ms.saturating_sub(began.elapsed().as_millis() as u64).max(1);
-
-            if shutdown::is_announced(&self.inner.config.runs_dir) {
-                return Err(AdapterError::fatal(ReasonCode::PoolCordoned, "the machine is shutting down"));
-            }
-        }
-        let (uid, grant) = {
-            let mut runs = lock(&self.inner.runs);
-            if let Some(known) = runs.get(&name) {
-                return Ok(RunStatus { key, state: known.state.clone() });
-            }
-            self.inner.check.admit_run()?;
-            self.inner.launcher.check_network_is_chosen(&request.pool)?;
-            let active = runs.values().filter(|known| !matches!(known.state, RunState::Ended(_)));
-            let taken = active.flat_map(|known| &known.shares);
-            let network = own_network::network_of(pool_network, &request);
-            let grant = self.inner.accelerators.assign(&pools, &request, taken, has_namespaces, network)?;
-            let uid = match lock(&self.inner.uids).as_mut() {
-                Some(pool) if has_shared_folder(&request) => {
-                    let why = "another run has the user id that the ranks of this one need";
-                    let uid = pool.take_given(shared::common_uid(&key));
-                    Some(uid.ok_or_else(|| AdapterError::fatal(ReasonCode::NoCapacityNow, why))?)
-                }
-                Some(pool) => Some(pool.take().ok_or_else(|| {
-                    AdapterError::passing(ReasonCode::NoCapacityNow, "all user ids for runs are taken")
-                })?),
-                None => None,
-            };
-            let secrets = Some(options.secrets.clone());
-            runs.insert(
-                name.clone(),
-                Known { key, state: RunState::Starting, uid, secrets, shares: grant.shares.clone() },
-            );
-            (uid, grant)
-        };
-        let (inner, name_there) = (Arc::clone(&self.inner), name.clone());
-        // Spawn a task for cancellation safety: if the caller dropped this future midway, the run would never start and
-        // could not be cancelled.
-        let starting = tokio::spawn(async move {
-            let (filling, name) = (Arc::clone(&inner), name_there.clone());
-            let prepared =
-                tokio::task::spawn_blocking(move || filling.prepare(&name, request, options, uid, grant, pool_network))
-                    .await;
-            let prepared = prepared.unwrap_or_else(|error| {
-                Err(AdapterError::fatal(ReasonCode::Internal, format!("preparing the run's folder: {error}")))
-            });
-            let launched = match prepared {
-                Ok(()) => inner.launcher.launch(&name_there).await.map_err(|error| {
-                    AdapterError::passing(ReasonCode::AdapterDown, format!("failed to start the run launcher: {error}"))
-                }),
-                Err(error) => Err(error),
-            };
-            if launched.is_err() {
-                shared::discard(&inner.folder(&name_there).0);
-                let _ = remove_tree(&inner.folder(&name_there).0);
-                lock(&inner.runs).remove(&name_there);
-                if let (Some(uid), Some(pool)) = (uid, lock(&inner.uids).as_mut()) {
-                    pool.free(uid);
-                }
-            }
-            launched
-        });
-        starting.await.unwrap_or_else(|error| Err(AdapterError::fatal(ReasonCode::Internal, error.to_string())))?;
-        Ok(RunStatus { key, state: self.inner.state_of(&name).unwrap_or(RunState::Starting) })
+    async fn submit_job(&self, request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
+        self.admit_and_start(request, options).await
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
@@ -676,9 +582,7 @@ impl Adapter for LocalAdapter {
             let removed = std::fs::rename(&from, &to).and_then(|()| remove_tree(&to));
 
             // The caller may have timed out meanwhile.
-            if let (Some(uid), Some(pool)) = (uid, lock(&inner.uids).as_mut()) {
-                pool.free(uid);
-            }
+            inner.free_uid(uid);
             removed
         });
         let removed = removed.await.map_err(|error| AdapterError::fatal(ReasonCode::Internal, error.to_string()))?;

@@ -92,6 +92,9 @@ pub(crate) struct RunRecord {
     /// The network of the run's pool at submission. Records of releases before 0.5.0 have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool_network: Option<super::Network>,
+    /// Whether the machine's firewall closes its ports to all machines but its `rank_hosts`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_closed_ports: bool,
 }
 
 impl RunRecord {

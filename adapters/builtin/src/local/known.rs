@@ -2,17 +2,18 @@
 
 use super::container::{EngineState, IMAGES};
 use super::disk::DiskCheck;
+use super::firewall::Firewall;
 use super::folder::{Notice, NoticeState, RunFolder, RunRecord};
 use super::group::Controllers;
 use super::launcher::Launcher;
 use super::pids::{Descent, RunPids};
-use super::prepare::{Sources, disk_error, fill, remove_tree};
+use super::prepare::remove_tree;
 use super::supervisor::LaunchHello;
 use super::uids::UidPool;
 use super::{clock, folder};
-use adapter_contract::contract::{AdapterError, RunEnd, RunEvent, RunKey, RunRequest, RunState, Usage};
-use adapter_contract::job::{RunOptions, RunSecrets};
-use adapter_machine::{Accelerators, Grant, LocalConfig};
+use adapter_contract::contract::{RunEnd, RunEvent, RunKey, RunState, Usage};
+use adapter_contract::job::RunSecrets;
+use adapter_machine::{Accelerators, LocalConfig};
 use cpi::reason::{Reason, ReasonCode};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -53,6 +54,8 @@ pub(super) struct Runs {
     pub(super) runs_dir: File,
     pub(super) runs: Mutex<BTreeMap<String, Known>>,
     pub(super) uids: Mutex<Option<UidPool>>,
+    /// `None` without root, like `uids`.
+    pub(super) firewall: Option<Firewall>,
     pub(super) controllers: Controllers,
     pub(super) accelerators: Accelerators,
     pub(super) disk: DiskCheck,
@@ -101,6 +104,9 @@ impl Runs {
             };
             if let (Some(uid), Some(pool)) = (record.uid, lock(&self.uids).as_mut()) {
                 pool.note(uid);
+            }
+            if let Some((uid, firewall)) = record.uid.zip(self.firewall.as_ref()).filter(|_| record.has_closed_ports) {
+                firewall.note(uid, record.options.rank_hosts.clone());
             }
             let state = match folder.read_end() {
                 Ok(Some(end)) => RunState::Ended(end),
@@ -263,34 +269,16 @@ impl Runs {
         lock(&self.runs).get(name).map(|known| known.state.clone())
     }
 
-    /// Creates the run's folder atomically.
-    pub(super) fn prepare(
-        &self,
-        name: &str,
-        request: RunRequest,
-        options: RunOptions,
-        uid: Option<u32>,
-        grant: Grant,
-        network: super::Network,
-    ) -> Result<(), AdapterError> {
-        let draft = self.config.runs_dir.join(format!(".{name}.draft"));
-        let _claim = self.space.admit(&draft, &request, &options)?;
-        let staged = self.resume.staged(&request.key);
+    /// Lets a later run have the user id of one that is gone. Blocking.
+    pub(super) fn free_uid(&self, uid: Option<u32>) {
+        let Some(uid) = uid else { return };
 
-        let can_share = uid.is_some() && lock(&self.hello).as_ref().is_ok_and(|hello| hello.shares_inputs);
-        let inputs =
-            if can_share { self.shared_inputs.obtain(&self.config.runs_dir, &request, &options)? } else { None };
-
-        let sources =
-            Sources { staged: &staged, shared_dir: self.config.shared_dir.as_deref(), inputs: inputs.as_deref() };
-        let made = fill(&draft, sources, request, options, uid, grant, network).and_then(|()| {
-            std::fs::rename(&draft, self.folder(name).0).map_err(|error| disk_error("the run's folder", &error))
-        });
-        if made.is_err() {
-            super::shared::discard(&draft);
-            let _ = remove_tree(&draft);
+        if let Some(firewall) = &self.firewall {
+            firewall.remove(uid);
         }
-        made
+        if let Some(pool) = lock(&self.uids).as_mut() {
+            pool.free(uid);
+        }
     }
 }
 

@@ -8,17 +8,36 @@ use adapter_contract::role::variables::mark_shared_network;
 use adapter_contract::role::{ReplicaNetwork, RunRole};
 use adapter_stream::RANKS_SHARE_NETWORK;
 use cpi::resource::PoolSpec;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 const NO_NAMESPACES: &str = "the machine allows no namespaces";
+
+/// The network of a run, as it is decided at its submission.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RunNetwork {
+    pub of_pool: Network,
+    pub ports: Ports,
+}
+
+/// Whether the [firewall](super::firewall) closes a run's ports to other machines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ports {
+    Open,
+    ClosedIfPossible,
+    /// The run is refused if the machine cannot close them.
+    Closed,
+}
 
 /// The network of a guest's run, in a pool that has chosen none. Ranks, and a run that takes all cores or chips, keep the
 /// machine's network and its RDMA devices. The provider's calendar keeps other users of that network off their machines.
 pub(super) fn of_guest(
     guest: GuestIsolation,
     request: &RunRequest,
+    rank_hosts: &BTreeSet<IpAddr>,
     pools: &[PoolSpec],
     has_namespaces: bool,
-) -> Result<Network, AdapterError> {
+) -> Result<RunNetwork, AdapterError> {
     let mut classes = pools.iter().filter(|pool| pool.name == request.pool).flat_map(|pool| &pool.classes);
     let is_alone = classes.any(|class| class.name == request.class && request.need.takes_whole(&class.per_server));
     let wants_own = guest.wants_own_network && !is_rank(request) && !is_alone;
@@ -32,10 +51,19 @@ pub(super) fn of_guest(
         None
     };
 
+    // A firewall that does not know every address of the other ranks could cut them off.
+    let ports = if !guest.wants_own_network || (is_rank(request) && rank_hosts.is_empty()) {
+        Ports::Open
+    } else if guest.is_required && !is_alone {
+        Ports::Closed
+    } else {
+        Ports::ClosedIfPossible
+    };
+
     match obstacle {
         Some(cause) if guest.is_required => Err(AdapterError { retryable: false, reason: not_isolated(&cause) }),
-        None if wants_own => Ok(Network::Outbound),
-        _ => Ok(Network::Host),
+        None if wants_own => Ok(RunNetwork { of_pool: Network::Outbound, ports: Ports::Open }),
+        _ => Ok(RunNetwork { of_pool: Network::Host, ports }),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Validates a request and populates the run's folder before anything runs.
 
 use super::folder::RunRecord;
+use super::own_network::{Ports, RunNetwork};
 use super::shared_inputs::SharedCopy;
 use super::{clock, folder, inputs, shared};
 use adapter_contract::contract::{AdapterError, RunRequest};
@@ -33,7 +34,7 @@ pub(super) fn fill(
     options: RunOptions,
     uid: Option<u32>,
     grant: Grant,
-    pool_network: super::Network,
+    network: RunNetwork,
 ) -> Result<(), AdapterError> {
     let disk = |what: &'static str| move |error: io::Error| disk_error(what, &error);
     let _ = remove_tree(draft);
@@ -93,7 +94,8 @@ pub(super) fn fill(
         options,
         unpacked_bytes,
         grant,
-        pool_network: Some(pool_network),
+        pool_network: Some(network.of_pool),
+        has_closed_ports: network.ports == Ports::Closed,
     };
     if record.is_slow_to_start() {
         std::fs::write(draft.join(folder::PREPARING), "").map_err(disk("the run's folder"))?;

@@ -1,6 +1,6 @@
 //! Conversions between contract and wire types for the checks of a host.
 
-use super::{WireError, list, proto};
+use super::{WireError, ip_addresses, list, proto};
 use adapter_contract::host::{ChipReport, HostReport, HostRequest, Problem, Severity};
 use cpi::reason::Reason;
 
@@ -95,6 +95,7 @@ impl From<HostReport> for proto::HostReport {
             chips: report.chips.into_iter().map(chip).collect(),
             listing_failure: report.listing_failure,
             shutting_down: report.is_shutting_down,
+            addresses: report.addresses.iter().map(ToString::to_string).collect(),
         }
     }
 }
@@ -112,6 +113,7 @@ impl TryFrom<proto::HostReport> for HostReport {
         let mut report = Self::default();
         (report.disk, report.chips) = (wire.disk.map(Into::into), chips);
         (report.listing_failure, report.is_shutting_down) = (wire.listing_failure.map(printable), wire.shutting_down);
+        report.addresses = ip_addresses("addresses", &wire.addresses)?;
         Ok(report)
     }
 }

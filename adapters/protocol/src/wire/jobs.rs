@@ -1,7 +1,7 @@
 //! Conversions between contract and wire types for job options, checkpoints and limits.
 
 use super::tasks::{digest, path_text};
-use super::{WireError, list, proto, text};
+use super::{WireError, ip_addresses, list, proto, text};
 use adapter_contract::isolation::GuestIsolation;
 use adapter_contract::job::{CheckpointFound, RunArchive, RunCheckpoint, RunOptions};
 use adapter_contract::limits::PoolLimits;
@@ -64,6 +64,7 @@ impl From<RunOptions> for proto::JobOptions {
                 is_required,
                 wants_own_network,
             }),
+            rank_hosts: options.rank_hosts.iter().map(ToString::to_string).collect(),
         }
     }
 }
@@ -96,6 +97,7 @@ impl TryFrom<proto::JobOptions> for RunOptions {
                 is_required,
                 wants_own_network,
             }),
+            rank_hosts: ip_addresses("rank_hosts", &wire.rank_hosts)?,
             ..Default::default()
         };
         options.secrets.env = concealed(wire.secret_env);
@@ -175,6 +177,7 @@ mod tests {
         options.uploads = vec![Upload { path: "out/".to_owned(), to: "s3://b/".to_owned(), optional: true }];
         options.checkpoint = Some(RunCheckpoint { path: "saved".to_owned(), every_ms: 5 });
         options.guest = Some(GuestIsolation { is_required: true, wants_own_network: false });
+        options.rank_hosts = ["192.0.2.1", "fe80::1"].map(|address| address.parse().unwrap()).into();
         options.secrets.env.insert("A".to_owned(), Secret::new(b"one".to_vec()));
         options.secrets.storage.insert("B".to_owned(), Secret::new(b"two".to_vec()));
         options.secrets.registry = Some(Secret::new(vec![0xff]));

@@ -74,6 +74,13 @@ fn text(field: &'static str, value: String) -> Result<String, WireError> {
     if value.len() > TEXT_BYTES_MAX { Err(WireError::new(field, "at most 64 KiB of text")) } else { Ok(value) }
 }
 
+fn ip_addresses(
+    field: &'static str,
+    texts: &[String],
+) -> Result<std::collections::BTreeSet<std::net::IpAddr>, WireError> {
+    texts.iter().map(|text| text.parse().map_err(|_| WireError::new(field, "IP addresses"))).collect()
+}
+
 fn required<T>(field: &'static str, value: Option<T>) -> Result<T, WireError> {
     value.ok_or_else(|| WireError::new(field, "a value"))
 }

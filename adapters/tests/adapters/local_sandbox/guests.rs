@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 for_both_users!(a_guest_has_its_own_network_on_a_machine_that_it_shares, a_guest_without_one_must_accept_that);
 
-const GUEST: GuestIsolation = GuestIsolation { is_required: true, wants_own_network: true };
+pub const GUEST: GuestIsolation = GuestIsolation { is_required: true, wants_own_network: true };
 
 fn counting_uplinks() -> RunRequest {
     let mut request = shell("grep -c tap0 /proc/net/dev; true");

@@ -34,6 +34,7 @@ pub struct Machine {
     /// The node's data folder, in `home`.
     pub data: PathBuf,
     supervisor: PathBuf,
+    other_network: std::fs::File,
     _other_machine: TcpListener,
 }
 
@@ -99,14 +100,26 @@ impl Machine {
             ip(&format!("address add {OTHER_MACHINE}/24 dev other"));
             (2..=5).for_each(|host| ip(&format!("address add 10.9.0.{host}/24 dev other")));
             ip("link set other up");
-            TcpListener::bind("0.0.0.0:7000").unwrap()
+            (std::fs::File::open("/proc/thread-self/ns/net").unwrap(), TcpListener::bind("0.0.0.0:7000").unwrap())
         });
-        let _other_machine = other.join().unwrap();
+        let (other_network, _other_machine) = other.join().unwrap();
         ip(&format!("address add {OWN_ADDRESS}/24 dev own"));
         ip("address add 10.9.0.1/24 dev own");
         ip("link set own up");
         ip("link set lo up");
-        Self { user, home, data, supervisor, _other_machine }
+        Self { user, home, data, supervisor, other_network, _other_machine }
+    }
+
+    /// Whether the other machine, at 10.9.0.`host`, can connect to this one's `port`.
+    pub async fn accepts(&self, host: u8, port: u16) -> bool {
+        let open = || {
+            nix::sched::setns(&self.other_network, nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
+            tokio::net::TcpSocket::new_v4().unwrap()
+        };
+        let socket = std::thread::scope(|scope| scope.spawn(open).join().unwrap());
+
+        socket.bind(([10, 9, 0, host], 0).into()).unwrap();
+        socket.connect(([10, 9, 0, 1], port).into()).await.is_ok()
     }
 
     /// Becomes the node's user, and opens a backend with a new runs folder and this network for its pool.
@@ -156,9 +169,10 @@ pub fn serve_dns() {
 
 /// The slirp4netns process that serves the run of this supervisor, if it is alive.
 pub fn slirp_of(supervisor: i32) -> Option<i32> {
-    let namespace = format!("/proc/{supervisor}/ns/net");
-    let mut processes = procfs::process::all_processes().unwrap().flatten();
-    processes.find(|process| process.cmdline().is_ok_and(|line| line.contains(&namespace))).map(|process| process.pid)
+    let mut processes = procfs::process::all_processes().unwrap().flatten().filter_map(|process| process.stat().ok());
+    processes
+        .find(|stat| stat.comm == "slirp4netns" && stat.session == supervisor && stat.state != 'Z')
+        .map(|stat| stat.pid)
 }
 
 pub fn shell(script: &str) -> RunRequest {

@@ -218,7 +218,7 @@ fn hold(plan: SandboxPlan) -> io::Result<(Namespaces, Processes, PreparedCommand
         enter_user_namespace(Uid::from_raw(0), Gid::from_raw(0))?;
     }
 
-    let mut namespaces = Namespaces::with_network(plan.network, &Default::default())?;
+    let mut namespaces = Namespaces::with_network(plan.network, &Default::default(), None)?;
     if has_view {
         create(CloneFlags::CLONE_NEWIPC, "an IPC")?;
         namespaces.add_pid_namespace()?;

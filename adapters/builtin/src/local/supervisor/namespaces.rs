@@ -13,6 +13,7 @@
 use super::uplink::Uplink;
 use super::{block, sys};
 use crate::local::Network;
+use crate::local::firewall::OUTBOUND_GID;
 use crate::local::pids::Descent;
 use adapter_machine::SandboxOptions;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -39,7 +40,7 @@ impl Namespaces {
             enter_user_namespace(Uid::from_raw(0), Gid::from_raw(0))?;
         }
 
-        let mut entered = Self::with_network(network, options)?;
+        let mut entered = Self::with_network(network, options, root.then_some(OUTBOUND_GID))?;
         create(CloneFlags::CLONE_NEWIPC, "an IPC")?;
         if !root {
             entered.add_pid_namespace()?;
@@ -47,11 +48,12 @@ impl Namespaces {
         Ok(entered)
     }
 
-    /// Moves this process into `network`, and into no other namespace.
-    pub fn with_network(network: Network, options: &SandboxOptions) -> io::Result<Self> {
+    /// Moves this process into `network`, and into no other namespace. An `outbound` network's connections get the group
+    /// `gid`, by which the machine's firewall knows them.
+    pub fn with_network(network: Network, options: &SandboxOptions, gid: Option<u32>) -> io::Result<Self> {
         let mut entered = Self::default();
         if network == Network::Outbound {
-            entered.uplink = Some(Uplink::fork(options)?);
+            entered.uplink = Some(Uplink::fork(options, gid)?);
         }
         if network != Network::Host {
             create(CloneFlags::CLONE_NEWNET, "a network")?;

@@ -7,7 +7,8 @@
 
 use super::private::PrivateRules;
 use super::sys;
-use adapter_machine::{NFT, SLIRP, SandboxOptions, program};
+use crate::local::firewall::{command, load_rules};
+use adapter_machine::{NFT, SLIRP, SandboxOptions};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{self, AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType};
@@ -18,7 +19,8 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown};
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::process::{Child, ChildStderr, Command, Stdio};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, ChildStderr};
 use std::time::Duration;
 
 /// The run's subnet. It is link-local, so that it hides no real network.
@@ -40,12 +42,13 @@ pub(super) struct Uplink {
 }
 
 impl Uplink {
-    /// Forks the helper. Call this while still in the machine's network namespace.
-    pub fn fork(options: &SandboxOptions) -> io::Result<Self> {
+    /// Forks the helper. Call this while still in the machine's network namespace. slirp4netns opens its
+    /// sockets in the group `gid`, if there is one.
+    pub fn fork(options: &SandboxOptions, gid: Option<u32>) -> io::Result<Self> {
         let (channel, mut theirs) = UnixStream::pair()?;
         let supervisor = nix::unistd::getpid();
         let Some(pid) = sys::fork()? else {
-            if let Err(error) = serve(&mut theirs, supervisor, options) {
+            if let Err(error) = serve(&mut theirs, supervisor, options, gid) {
                 eprintln!("run-supervisor: a run has no outbound network: {error}");
                 let _ = writeln!(theirs, "{}", error.to_string().replace('\n', " "));
             }
@@ -88,11 +91,10 @@ pub(super) fn resolv_conf() -> String {
 }
 
 /// The helper process. Replies with an empty line once the network works.
-fn serve(channel: &mut UnixStream, supervisor: Pid, options: &SandboxOptions) -> io::Result<()> {
+fn serve(channel: &mut UnixStream, supervisor: Pid, options: &SandboxOptions, gid: Option<u32>) -> io::Result<()> {
     sys::close_all_but(channel.as_raw_fd())?;
     channel.read_exact(&mut [0])?;
-    let path = format!("/proc/{supervisor}/ns/net");
-    let namespace = File::open(&path)?;
+    let namespace = File::open(format!("/proc/{supervisor}/ns/net"))?;
     let mut private = PrivateRules::start(options)?;
     let mut private_rules = || private.as_mut().map(PrivateRules::current).unwrap_or_default();
 
@@ -102,7 +104,7 @@ fn serve(channel: &mut UnixStream, supervisor: Pid, options: &SandboxOptions) ->
     let mut loaded = firewall(&own, &private_rules());
     load_firewall(&namespace, &loaded)?;
 
-    let mut slirp = Some(Slirp::start(&path)?);
+    let mut slirp = Some(Slirp::start(&namespace, gid)?);
     channel.write_all(b"\n")?;
     loop {
         let fds = [channel.as_fd(), changes.as_fd()].into_iter().chain(slirp.iter().map(|slirp| slirp.errors.as_fd()));
@@ -132,7 +134,7 @@ fn serve(channel: &mut UnixStream, supervisor: Pid, options: &SandboxOptions) ->
         }
 
         if slirp.is_none() {
-            slirp = Slirp::start(&path).ok();
+            slirp = Slirp::start(&namespace, gid).ok();
         } else if ready[2] && slirp.take_if(|slirp| !slirp.discard_errors()).is_some() {
             let _ = writeln!(io::stderr(), "run-supervisor: {SLIRP} died, and a run lost its connections; restarting");
         }
@@ -167,12 +169,6 @@ fn local_routes(fib_trie: &str) -> BTreeSet<String> {
     found
 }
 
-fn command(name: &str) -> io::Result<Command> {
-    let mut command = Command::new(program(name).ok_or_else(|| io::Error::other(format!("{name} is not installed")))?);
-    command.env_clear().stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-    Ok(command)
-}
-
 /// The script that replaces the firewall. No exception in `private_rules` can open the machine's `own` addresses.
 fn firewall(own: &BTreeSet<String>, private_rules: &str) -> String {
     let closed = own.iter().fold(CLOSED.to_owned(), |list, prefix| list + ", " + prefix);
@@ -198,14 +194,8 @@ fn firewall(own: &BTreeSet<String>, private_rules: &str) -> String {
 /// Replaces the firewall of `namespace` atomically.
 fn load_firewall(namespace: &File, rules: &str) -> io::Result<()> {
     let mut nft = command(NFT)?;
-    sys::in_network(nft.args(["-f", "-"]), namespace.try_clone()?);
-    let mut nft = nft.spawn()?;
-    let written = nft.stdin.take().map(|mut input| input.write_all(rules.as_bytes()));
-    let output = nft.wait_with_output()?;
-    if !output.status.success() {
-        return Err(io::Error::other(format!("{NFT}: {}", String::from_utf8_lossy(&output.stderr).trim())));
-    }
-    written.transpose().map(drop)
+    sys::in_network(&mut nft, namespace.try_clone()?);
+    load_rules(nft, rules)
 }
 
 /// A running slirp4netns. It also exits by itself when its standard input is closed.
@@ -215,14 +205,22 @@ struct Slirp {
 }
 
 impl Slirp {
-    fn start(namespace: &str) -> io::Result<Self> {
+    fn start(namespace: &File, gid: Option<u32>) -> io::Result<Self> {
         let (mut ready, theirs) = io::pipe()?;
-        fcntl(&theirs, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        // From another group, it may not be allowed to open the supervisor's namespace.
+        let namespace = namespace.try_clone()?;
+        for inherited in [theirs.as_fd(), namespace.as_fd()] {
+            fcntl(inherited, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        }
+
         let mut slirp = command(SLIRP)?;
+        if let Some(gid) = gid {
+            slirp.gid(gid);
+        }
         slirp
             .args(["--configure", "--mtu=65520", "--disable-host-loopback", "--enable-sandbox", "--enable-seccomp"])
             .args([format!("--cidr={SUBNET}"), format!("--ready-fd={}", theirs.as_raw_fd())])
-            .args(["--exit-fd=0", "--netns-type=path", namespace, "tap0"]);
+            .args(["--exit-fd=0", "--netns-type=path", &format!("/proc/self/fd/{}", namespace.as_raw_fd()), "tap0"]);
         // Its sandbox detaches the old root but makes only `/` private. Where mounts are shared, as under systemd, that
         // would unmount the machine's nested mounts too.
         sys::isolate_mounts(&mut slirp);

@@ -159,7 +159,7 @@ impl HostTable {
     }
 
     /// Like [`Self::check`], and returns the report.
-    pub(super) async fn report(
+    pub(crate) async fn report(
         &self,
         name: &str,
         adapter: &dyn Adapter,

@@ -23,9 +23,9 @@ use adapter_files::checkpoint::restore_only_outputs;
 use adapter_host::WORKER_POOL;
 use consensus_gang::{Coordinator, Journal, Verdict};
 use cpi::reason::ReasonCode;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use node_telemetry::spawn::spawn_task;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -127,10 +127,14 @@ impl Workers {
     pub(super) async fn submit_gang(
         &self,
         request: RunRequest,
-        options: RunOptions,
+        mut options: RunOptions,
         workers: &[Worker],
     ) -> Result<RunStatus, AdapterError> {
         let (key, addresses) = (request.key, self.rank_addresses(workers)?);
+        if options.guest.is_some() {
+            options.rank_hosts = self.all_addresses(workers, &addresses).await?;
+        }
+
         self.with_gang(key, |gang| gang.is_submitting = true);
         self.open_coordinator(key, &self.names_for(key), Some(policy_of(&request, &options))).await;
         let ssh_key = self.with_gang(key, |gang| *gang.ssh_key.get_or_insert_with(rand::random::<u128>)).to_string();
@@ -186,6 +190,20 @@ impl Workers {
             }
             _ => Ok(addresses),
         }
+    }
+
+    /// Every address from which one of `workers` may connect to another: NCCL and MPI choose interfaces by themselves.
+    /// Returns none if a worker does not report its own.
+    async fn all_addresses(&self, workers: &[Worker], of_ranks: &[IpAddr]) -> Result<BTreeSet<IpAddr>, AdapterError> {
+        let reports =
+            workers.iter().map(|worker| self.hosts.report(&worker.record.name, &worker.adapter, Default::default()));
+        let reports = try_join_all(reports.collect::<Vec<_>>()).await?;
+        if reports.iter().any(|report| report.addresses.is_empty()) {
+            return Ok(BTreeSet::new());
+        }
+
+        // Behind one-to-one NAT, no interface has a rank's address.
+        Ok(reports.into_iter().flat_map(|report| report.addresses).chain(of_ranks.iter().copied()).collect())
     }
 
     /// Notes which worker refused a run or its files, and returns the error with a gang's rank in its text.
