@@ -153,7 +153,8 @@ async fn a_custodian_gets_only_the_changes_of_an_encrypted_folder(ring: &Ring) {
 
     // The part that follows the folder's manifest shares a chunk with it.
     user.shell("head -c 1100000 /dev/urandom > 3");
-    assert!(received_by_custodian(2).await < 2_300_000);
+    let received_bytes = received_by_custodian(2).await;
+    assert!(received_bytes < 2_300_000, "{received_bytes}");
 }
 
 fn folders_and_patterns_come_back_also_after_a_failure(ring: &Ring) {

@@ -29,6 +29,28 @@ impl Frame {
     }
 }
 
+/// Divides frames into groups that are long enough for a chunk. The last few may be left over.
+///
+/// An artifact's short last frame joins the one before it. With the one after it, a changed part of a folder would change
+/// its neighbours' chunks too.
+fn groups_of(frames: &[Frame]) -> Vec<&[Frame]> {
+    let mut groups = Vec::new();
+    let mut first = 0;
+
+    for (index, frame) in frames.iter().enumerate() {
+        let is_long_enough = frame.end() - frames[first].offset >= CHUNK_BYTES_MIN as u64;
+        let mut following = frames[index + 1..].iter().take_while(|next| next.artifact == frame.artifact);
+        let precedes_short_frame = following.next().is_some_and(|next| next.chunk.size_bytes < CHUNK_BYTES_MIN as u64)
+            && following.next().is_none();
+
+        if is_long_enough && !precedes_short_frame {
+            groups.push(&frames[first..=index]);
+            first = index + 1;
+        }
+    }
+    groups
+}
+
 /// Cuts consecutive frames into chunks. A frame's key determines its bytes, and a digest of keys reveals none of them.
 fn aliases_of(frames: &[Frame]) -> impl Iterator<Item = Chunk> {
     let keys: String = frames.iter().map(|frame| frame.key.to_text()).collect();
@@ -134,16 +156,10 @@ impl Bundle {
     /// The aliases of its chunks. Those end where frames do, so that unchanged frames give unchanged chunks. It reads only
     /// the last few frames. Blocking.
     pub fn aliases(&self) -> io::Result<ChunkList> {
-        let mut chunks = Vec::new();
-        let mut first = 0;
-        for (index, frame) in self.frames.iter().enumerate() {
-            if frame.end() - self.frames[first].offset >= CHUNK_BYTES_MIN as u64 {
-                chunks.extend(aliases_of(&self.frames[first..=index]));
-                first = index + 1;
-            }
-        }
+        let groups = groups_of(&self.frames);
+        let rest = groups.last().map_or(0, |group| group[group.len() - 1].end());
 
-        let rest = self.frames.get(first).map_or(self.frames_bytes(), |frame| frame.offset);
+        let mut chunks: Vec<_> = groups.into_iter().flat_map(aliases_of).collect();
         chunks.extend(cut(&self.read(rest, self.size_bytes() - rest)?));
         Ok(ChunkList::of(&chunks))
     }
@@ -164,5 +180,29 @@ impl Bundle {
             assembly.push(self.read(assembly.offset, chunk.size_bytes).map_err(PutError::Source)?)?;
         }
         assembly.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_parts_chunks_do_not_depend_on_its_neighbours() {
+        let sizes: [&[u64]; 5] =
+            [&[900], &[1_000_000, 100_000], &[600_000, 500_000], &[900_000, 200_000], &[1_100_000]];
+
+        let mut frames = Vec::new();
+        for (artifact, sizes) in sizes.into_iter().enumerate() {
+            for (row, size) in sizes.iter().enumerate() {
+                let offset = frames.last().map_or(0, Frame::end);
+                let chunk = Chunk::new(ContentDigest::of(b""), *size);
+                frames.push(Frame { offset, artifact, row, chunk, key: SealKey::from([0; 32]) });
+            }
+        }
+
+        let artifacts_of = |group: &[Frame]| Vec::from_iter(group.iter().map(|frame| frame.artifact));
+        let groups: Vec<_> = groups_of(&frames).into_iter().map(artifacts_of).collect();
+        assert_eq!(groups, [vec![0, 1, 1], vec![2], vec![2], vec![3, 3], vec![4]]);
     }
 }
