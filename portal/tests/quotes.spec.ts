@@ -94,7 +94,11 @@ test('the price of a workspace with a placement includes its home', async ({ pag
     await openAs(page, 'submitter', '/tasks/new?kind=workspace&mode=yaml');
     await page.getByLabel('Task document').fill(`name: housed\nplacement: { regions: [${HOME}] }\n`);
     await button(page, 'See the price').click();
-    await expect(page.getByRole('dialog')).toContainText(/Its home and snapshots cost up to 2\d\.\d\d CNY a day/);
+
+    // The default home gets no price on a disk without space for it.
+    const dialog = page.getByRole('dialog');
+    await dialog.getByLabel('Size of the home').fill('2');
+    await expect(dialog).toContainText(/Its home and snapshots cost up to 2\.\d\d CNY a day/);
   } finally {
     await call('PUT', '/v1/tariffs/standard', { text });
   }
