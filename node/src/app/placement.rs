@@ -118,6 +118,8 @@ pub struct PlacementParts {
     pub dictionary: Arc<dyn Fn() -> Arc<Dictionary> + Send + Sync>,
     /// The active dictionary release number.
     pub release: watch::Receiver<u32>,
+    /// Has the outbox of webhooks.
+    pub alerts: node_alerts::Alerts,
     /// This program, which is also the runs' supervisor.
     pub supervisor_exe: PathBuf,
     /// Stops everything.
@@ -307,6 +309,7 @@ impl Placement {
             rows: OperationRows::new(parts.records.clone()),
             backends: backends.clone(),
             vault: Arc::clone(plugins.vault()),
+            alerts: parts.alerts.clone(),
             config: OperationConfig::default(),
             stop: stop.clone(),
         })?;

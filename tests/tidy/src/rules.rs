@@ -154,7 +154,7 @@ const SHORT_LIVED_SPAWNS: &str = "
     products/gateway/src/service/models.rs:1 products/gateway/src/service/review.rs:2 products/services/src/polling.rs:1
     products/gateway/src/link.rs:1 products/gateway/src/routes/listener.rs:1 capacity/supply/src/workers/gang/mod.rs:1
     capacity/guests/src/bans.rs:1 shared/artifacts/src/routes.rs:1
-    capacity/supply/src/additions/mod.rs:1 capacity/supply/src/operations/driver.rs:2 capacity/supply/src/operations/webhook.rs:1
+    capacity/supply/src/additions/mod.rs:1 capacity/supply/src/operations/driver.rs:2
     capacity/supply/src/workers/backend.rs:2 capacity/supply/src/workers/monitor.rs:1 workloads/tasks/src/checkpoints/custodian.rs:2
     workloads/tasks/src/negotiation/copies.rs:1 workloads/tasks/src/negotiation/performing.rs:1 workloads/tasks/src/quotas/mod.rs:1
     workloads/tasks/src/routes/retry.rs:1 workloads/tasks/src/service/arrivals.rs:1 workloads/tasks/src/service/deferred/driver.rs:1

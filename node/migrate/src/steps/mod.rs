@@ -14,6 +14,7 @@ mod datasets;
 mod deferred;
 mod elastic;
 mod labels;
+mod mail;
 mod operations;
 mod orders;
 mod outbox;
@@ -48,6 +49,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "pins of probes", format: 6, run: probes::run },
     Step { name: "unsent alerts", format: 6, run: alerts::run },
     Step { name: "unsent notices of work orders", format: 6, run: orders::run },
+    Step { name: "unsent mail", format: 6, run: mail::run },
     Step { name: "zones of working hours", format: 6, run: working_hours::run },
     Step { name: "projects of machines", format: 6, run: operations::run },
     Step { name: "releases of elastic machines", format: 6, run: elastic::run },

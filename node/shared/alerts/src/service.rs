@@ -148,12 +148,8 @@ impl Alerts {
                 }
             }
         };
-        let deliver = async {
-            while let Some(Err(error)) = stop.run_until_cancelled(self.deliver()).await {
-                tracing::warn!(%error, "failed to access the outbox of webhooks; will retry");
-                stop.run_until_cancelled(node_telemetry::background::pause(FLUSH_EVERY)).await;
-            }
-        };
+        let webhooks = crate::outbox::Webhooks(self.clone());
+        let deliver = stop.run_until_cancelled(node_outbox::deliver(&webhooks, &self.0.records));
         tokio::join!(flush, deliver);
     }
 

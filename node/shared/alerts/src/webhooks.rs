@@ -18,6 +18,8 @@ pub enum Webhook {
     Orders,
     /// A project and a name: that project's secret, or else the vault's `notify/NAME` in lower case.
     Named(String, String),
+    /// An operation's id, and the receiver that its request named.
+    Operation(String, Notify),
 }
 
 impl std::fmt::Display for Webhook {
@@ -26,6 +28,7 @@ impl std::fmt::Display for Webhook {
             Self::Alerts => out.write_str("alerts"),
             Self::Orders => out.write_str("orders"),
             Self::Named(project, name) => write!(out, "{name} of project {project}"),
+            Self::Operation(id, _) => write!(out, "of operation {id}"),
         }
     }
 }
@@ -42,7 +45,7 @@ impl Alerts {
     pub fn use_vault(&self, vault: &Arc<Vault>) {
         self.0.transport.get_or_init(|| Transport {
             secrets: Secrets::new(self.0.records.clone(), Arc::clone(vault)),
-            sender: Sender::new(Arc::clone(vault)),
+            sender: Sender::default(),
             vault: Arc::clone(vault),
         });
     }
@@ -62,6 +65,7 @@ impl Alerts {
             Webhook::Alerts => configured(&self.0.webhook),
             Webhook::Orders => configured(&self.0.orders_webhook),
             Webhook::Named(project, name) => transport.named(project, name),
+            Webhook::Operation(_, notify) => Receiver::of(notify, &transport.vault).map_err(|error| error.to_string()),
         };
         Ok((&transport.sender, receiver?))
     }

@@ -1,7 +1,7 @@
 //! Sends mail through an SMTP relay, at least once.
 //!
 //! A feature adds mail to the write that causes it with [`Mailer::queue`], so neither is stored without the other.
-//! `outbox` retries each mail until `relay` has handed it over.
+//! It waits in the outbox until `relay` has handed it over.
 
 mod outbox;
 mod relay;

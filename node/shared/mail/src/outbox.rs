@@ -1,27 +1,24 @@
-//! The outbox: one JSON row for each recipient, oldest first, until the relay accepts or rejects it.
+//! Mail as a channel of the outbox. Each recipient has a queue, and the relay gets one mail at a time.
 
-use crate::relay::{Relay, SendError, SetupError, is_address};
+use crate::relay::{Relay, SetupError, is_address};
 use consensus_store::{RecordBatch, Records, StoreError};
 use jiff::{SignedDuration, Timestamp};
 use node_alerts::{Alerts, NewAlert};
 use node_api::time::timestamp;
 use node_config::MailSection;
+use node_outbox::{Channel, Failure, Outcome, Row};
 use node_storage::{Table, tables};
 use node_telemetry::metrics::Metrics;
-use node_webhook::Backoff;
 use prometheus_client::metrics::{counter::Counter, family::Family};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const OUTBOX: Table<String, Queued> = Table::json(tables::MAIL_OUTBOX).skipping_damaged();
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A failing mail raises an alert from this age.
 const ALERT_AFTER: SignedDuration = SignedDuration::from_mins(15);
-/// A failing mail is dropped from this age, as RFC 5321 suggests.
-const GIVE_UP: SignedDuration = SignedDuration::from_hours(5 * 24);
 
 /// A plain-text mail. Each recipient gets a copy of their own.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +33,7 @@ pub struct Mail {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Queued {
-    /// The row's key, and the local part of the `Message-ID`.
+    /// The local part of the `Message-ID`.
     pub(crate) id: String,
     pub(crate) queued_at: Timestamp,
     pub(crate) to: String,
@@ -58,13 +55,6 @@ pub struct Mailer {
     pub(crate) relay: Option<Arc<Relay>>,
     records: Records,
     attempts: Family<[(&'static str, &'static str); 1], Counter>,
-}
-
-/// When to try again. It is not stored: after a restart, everything is tried at once.
-#[derive(Default)]
-struct Retries {
-    relay: Backoff,
-    deferred: BTreeMap<String, (Backoff, Instant)>,
 }
 
 impl Mailer {
@@ -89,87 +79,80 @@ impl Mailer {
                 tracing::warn!(to, "skipping an invalid mail address");
                 continue;
             }
-            let row = Queued::new(to, &mail.subject, &mail.body);
-            OUTBOX.put(batch, &row.id, &row);
+            node_outbox::put::<Delivery<'_>>(batch, to, &Queued::new(to, &mail.subject, &mail.body));
         }
     }
 
     /// Sends queued mail until `stop` is cancelled. Failures that need an operator go to `alerts`.
     pub async fn run(self, alerts: Alerts, stop: CancellationToken) {
         let Some(relay) = &self.relay else { return };
-        let mut retries = Retries::default();
-        let send = async {
-            loop {
-                let delay = self.send_due(relay, &alerts, &mut retries).await.unwrap_or_else(|error| {
-                    tracing::warn!(%error, "failed to access the mail outbox; will retry");
-                    retries.relay.next_delay()
-                });
-                tokio::time::sleep(delay).await;
-            }
-        };
-        stop.run_until_cancelled(send).await;
+        let delivery = Delivery { mailer: &self, relay, alerts };
+        stop.run_until_cancelled(node_outbox::deliver(&delivery, &self.records)).await;
     }
+}
 
-    /// Tries each mail that is due, and returns the delay before the next pass.
-    async fn send_due(&self, relay: &Relay, alerts: &Alerts, retries: &mut Retries) -> Result<Duration, StoreError> {
-        let mut key = String::new();
-        loop {
-            let Some((next, mail)) = OUTBOX.rows(&self.records).after(&key).page(1)?.pop() else { break };
-            key = next;
-            if retries.deferred.get(&mail.id).is_some_and(|(_, at)| *at > Instant::now()) {
-                continue;
-            }
-            match self.attempt(relay, alerts, &mail).await {
-                Ok(()) => {
-                    retries.relay = Backoff::default();
-                    retries.deferred.remove(&mail.id);
-                    OUTBOX.remove(&self.records, &key).await?;
-                }
-                Err(SendError::Relay(_)) => return Ok(retries.relay.next_delay()),
-                Err(_) => {
-                    let (backoff, at) = retries.deferred.entry(mail.id).or_insert((Backoff::default(), Instant::now()));
-                    *at = Instant::now() + backoff.next_delay();
-                }
-            }
-        }
-        Ok(POLL_INTERVAL)
-    }
+struct Delivery<'a> {
+    mailer: &'a Mailer,
+    relay: &'a Relay,
+    alerts: Alerts,
+}
 
-    /// Sends a mail once. Returns an error only if it must be tried again.
-    async fn attempt(&self, relay: &Relay, alerts: &Alerts, mail: &Queued) -> Result<(), SendError> {
-        let count = |outcome| self.attempts.get_or_create(&[("outcome", outcome)]).inc();
-        let Err(error) = relay.send(mail).await else {
-            count("sent");
-            return Ok(());
-        };
-        let age = timestamp().duration_since(mail.queued_at);
-        let to = &mail.to;
+impl Delivery<'_> {
+    fn raise(&self, kind: &'static str, subject: String, summary: String, to: &str) {
         let next_step = format!("Check the address and `[mail]`, then run `causeway mail test {to}`.");
-        if matches!(error, SendError::Rejected(_)) || age > GIVE_UP {
-            count("dropped");
-            let summary = format!("a mail to {to} was not delivered: {error}");
-            alerts.raise(NewAlert {
-                kind: "mail_dropped",
-                subject: to.clone(),
-                summary,
-                next_step,
-                ..NewAlert::default()
-            });
-            return Ok(());
+        self.alerts.raise(NewAlert { kind, subject, summary, next_step, ..NewAlert::default() });
+    }
+}
+
+impl Channel for Delivery<'_> {
+    type Message = Queued;
+
+    const TABLE: Table<String, Queued> = OUTBOX;
+    /// As RFC 5321 suggests.
+    const GIVE_UP: Duration = Duration::from_hours(5 * 24);
+    const QUEUES_AT_ONCE: usize = 1;
+
+    fn queued_at(mail: &Queued) -> Timestamp {
+        mail.queued_at
+    }
+
+    async fn send(&self, rows: &[Row<Queued>]) -> Result<usize, Failure> {
+        self.relay.send(&rows[0].1).await.map(|_| 1)
+    }
+
+    async fn record(
+        &self,
+        rows: &[Row<Queued>],
+        outcome: Outcome<'_>,
+        delete: impl FnOnce(&mut RecordBatch) + Send,
+    ) -> Result<(), StoreError> {
+        let Queued { to, queued_at, .. } = &rows[0].1;
+        let count = |outcome, mails: usize| {
+            self.mailer.attempts.get_or_create(&[("outcome", outcome)]).inc_by(mails as u64);
+        };
+
+        match outcome {
+            Outcome::Delivered => count("sent", 1),
+            Outcome::Dropped(error) => {
+                count("dropped", rows.len());
+                self.raise("mail_dropped", to.clone(), format!("a mail to {to} was not delivered: {error}"), to);
+            }
+            Outcome::Pending(error) => {
+                count("failed", 1);
+                tracing::warn!(relay = self.relay.name(), to, %error, "failed to send a mail; will retry");
+
+                let age = timestamp().duration_since(*queued_at);
+                if age > ALERT_AFTER {
+                    let summary = format!("mail has been waiting for {} minutes: {error}", age.as_mins());
+                    self.raise("mail_delayed", self.relay.name(), summary, to);
+                }
+                return Ok(());
+            }
         }
-        count("failed");
-        tracing::warn!(relay = relay.name(), to, %error, "failed to send a mail; will retry");
-        if age > ALERT_AFTER {
-            let summary = format!("mail has been waiting for {} minutes: {error}", age.as_mins());
-            alerts.raise(NewAlert {
-                kind: "mail_delayed",
-                subject: relay.name(),
-                summary,
-                next_step,
-                ..NewAlert::default()
-            });
-        }
-        Err(error)
+
+        let mut batch = RecordBatch::default();
+        delete(&mut batch);
+        self.mailer.records.commit(batch).await
     }
 }
 

@@ -7,6 +7,7 @@ use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
 use node_config::{MailSection, MailSecurity, decode_text};
+use node_outbox::Failure;
 use std::time::{Duration, SystemTime};
 
 /// The limit for one whole SMTP session.
@@ -24,20 +25,6 @@ pub struct SetupError {
 
 fn setup_error(key: &'static str, problem: impl ToString) -> SetupError {
     SetupError { key, problem: problem.to_string() }
-}
-
-/// Why the relay did not accept a mail.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SendError {
-    /// No mail would get through now.
-    #[error("{0}")]
-    Relay(String),
-    /// This mail may get through later.
-    #[error("{0}")]
-    Deferred(String),
-    /// This mail will never get through.
-    #[error("{0}")]
-    Rejected(String),
 }
 
 /// Whether `text` is one plain mail address, in ASCII.
@@ -116,24 +103,24 @@ impl Relay {
     }
 
     /// Sends a mail once, and returns the relay's reply.
-    pub(crate) async fn send(&self, mail: &Queued) -> Result<String, SendError> {
-        let message = self.message(mail).map_err(SendError::Rejected)?;
+    pub(crate) async fn send(&self, mail: &Queued) -> Result<String, Failure> {
+        let message = self.message(mail).map_err(Failure::Rejected)?;
         // This builder has no TLS of its own; `self.tls` sets it.
         let builder = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&self.config.relay);
         let mut builder = builder.port(self.config.port).tls(self.tls.clone());
-        if let Some(credentials) = self.credentials().map_err(|error| SendError::Relay(error.to_string()))? {
+        if let Some(credentials) = self.credentials().map_err(|error| Failure::Unavailable(error.to_string()))? {
             builder = builder.credentials(credentials);
         }
         let transport: AsyncSmtpTransport<Tokio1Executor> = builder.build();
         match tokio::time::timeout(SESSION_MAX, transport.send(message)).await {
             Ok(Ok(reply)) => Ok(format!("{} {}", reply.code(), reply.first_line().unwrap_or_default())),
             Ok(Err(error)) => Err(match error.status().map(u16::from) {
-                Some(code) if code >= 500 && !LOGIN_FAILURES.contains(&code) => SendError::Rejected(error.to_string()),
-                Some(422..500) => SendError::Deferred(error.to_string()),
-                _ => SendError::Relay(error.to_string()),
+                Some(code) if code >= 500 && !LOGIN_FAILURES.contains(&code) => Failure::Rejected(error.to_string()),
+                Some(422..500) => Failure::Refused(error.to_string()),
+                _ => Failure::Unavailable(error.to_string()),
             }),
             Err(_) => {
-                Err(SendError::Relay(format!("no reply within {} s; check mail.security", SESSION_MAX.as_secs())))
+                Err(Failure::Unavailable(format!("no reply within {} s; check mail.security", SESSION_MAX.as_secs())))
             }
         }
     }

@@ -1,7 +1,8 @@
 //! The group robots of DingTalk, WeCom and Feishu, and Slack's incoming webhooks: requests, signatures and replies.
 
-use crate::{Failure, hmac};
+use crate::hmac;
 use data_encoding::BASE64;
+use node_outbox::Failure;
 use reqwest::{StatusCode, Url};
 use serde_json::{Value, json};
 use std::time::Duration;

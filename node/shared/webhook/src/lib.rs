@@ -1,4 +1,4 @@
-//! Signed webhook requests, and the schedule on which callers retry them.
+//! Signed webhook requests.
 //!
 //! Each request carries `X-Causeway-Timestamp` (Unix seconds) and `X-Causeway-Signature` (`sha256=` followed by the
 //! HMAC-SHA256 of the timestamp, a dot and the body, keyed with a vault secret). Chat services get their own formats.
@@ -7,15 +7,13 @@ mod chat;
 mod sender;
 
 pub use chat::{TEXT_BYTES_MAX, plain_text};
-pub use sender::{Failure, Receiver, Sender};
+pub use sender::{Receiver, Sender};
 
 use adapter_contract::vault::{Secret, Vault};
-use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use node_config::is_guarded;
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
-use std::time::Duration;
 
 /// Required name prefix of signing secrets. Callers choose the URL, so a signature keyed with a password would let them
 /// brute-force it offline.
@@ -24,9 +22,6 @@ const SECRETS: &str = "webhook/";
 pub const TIMESTAMP_HEADER: &str = "x-causeway-timestamp";
 /// Header with the HMAC signature.
 pub const SIGNATURE_HEADER: &str = "x-causeway-signature";
-/// Delivery is abandoned after failing for this long.
-pub const GIVE_UP: Duration = Duration::from_secs(86_400);
-const WAIT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(300));
 
 /// A webhook target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,23 +75,6 @@ fn hmac(key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("a key of any length is taken");
     parts.iter().for_each(|part| mac.update(part));
     mac.finalize().into_bytes().to_vec()
-}
-
-/// The delays between the attempts of one delivery: exponential, with jitter.
-pub struct Backoff(ExponentialBackoff);
-
-impl Default for Backoff {
-    fn default() -> Self {
-        let delays = ExponentialBuilder::default().with_min_delay(WAIT.0).with_max_delay(WAIT.1);
-        Self(delays.with_jitter().without_max_times().build())
-    }
-}
-
-impl Backoff {
-    /// The delay before the next attempt.
-    pub fn next_delay(&mut self) -> Duration {
-        self.0.next().unwrap_or(WAIT.1)
-    }
 }
 
 #[cfg(test)]

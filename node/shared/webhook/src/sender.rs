@@ -4,28 +4,15 @@ use crate::chat::{self, Chat};
 use crate::{Notify, NotifyError, SIGNATURE_HEADER, TIMESTAMP_HEADER, sign};
 use adapter_contract::vault::{Secret, Vault};
 use node_config::is_guarded;
+use node_outbox::Failure;
 use reqwest::{StatusCode, Url};
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Timeout for one request, and the longest wait for its turn.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 const REPLY_BYTES_MAX: usize = 16 << 10;
-
-/// Why a request was not accepted. The text never contains the URL, which may hold a secret.
-#[derive(Debug, thiserror::Error)]
-pub enum Failure {
-    /// No message would get through now.
-    #[error("{0}")]
-    Unavailable(String),
-    /// The receiver takes no request for this long.
-    #[error("{0}")]
-    Throttled(String, Duration),
-    /// The receiver refused this message, and may accept others.
-    #[error("{0}")]
-    Refused(String),
-}
 
 /// A URL with its signing secret.
 pub struct Receiver {
@@ -63,7 +50,6 @@ impl Receiver {
 
 /// Signs and posts requests. It follows no redirects.
 pub struct Sender {
-    vault: Arc<Vault>,
     /// Built at the first request, because reading the system's certificates slows down a node's start.
     client: LazyLock<reqwest::Client>,
     /// The earliest time of the next request to each chat robot.
@@ -77,18 +63,13 @@ fn build_client() -> reqwest::Client {
     client.expect("a client that trusts no CA needs nothing from the system")
 }
 
+impl Default for Sender {
+    fn default() -> Self {
+        Self { client: LazyLock::new(build_client), turns: Mutex::default() }
+    }
+}
+
 impl Sender {
-    /// Creates a sender that reads the signing secret from `vault` for each request.
-    pub fn new(vault: Arc<Vault>) -> Self {
-        Self { vault, client: LazyLock::new(build_client), turns: Mutex::default() }
-    }
-
-    /// Posts a JSON body once; a chat service gets it as text. The error never contains the URL.
-    pub async fn send(&self, notify: &Notify, body: Vec<u8>) -> Result<(), String> {
-        let receiver = Receiver::of(notify, &self.vault).map_err(|error| error.to_string())?;
-        self.post(&receiver, &String::from_utf8_lossy(&body), &body).await.map_err(|error| error.to_string())
-    }
-
     /// Posts `text` to a chat service, or `json` to any other receiver, once.
     pub async fn post(&self, receiver: &Receiver, text: &str, json: &[u8]) -> Result<(), Failure> {
         let (mut url, secret) = (receiver.url.clone(), receiver.secret.as_ref().map(Secret::expose));

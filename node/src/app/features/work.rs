@@ -50,6 +50,7 @@ pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
         members: app.get()?,
         release: dictionary.watch(),
         dictionary: Arc::new(move || dictionary.current()),
+        alerts: app.get()?,
         supervisor_exe: std::env::current_exe().context("finding this program's own path")?,
         stop: app.stop.clone(),
         tasks: app.tasks.clone(),

@@ -4,7 +4,6 @@
 use super::callback::{Callbacks, Rounds};
 use super::ended::Ended;
 use super::rows::{OperationRows, OperationRowsError};
-use super::webhook::Webhooks;
 use super::{reservation_key, sight};
 use adapter_contract::contract::{Adapter, AdapterError};
 use adapter_contract::resources::{
@@ -20,6 +19,7 @@ use consensus_store::StoreError;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
+use node_alerts::Alerts;
 use node_runs::backends::Backends;
 use node_telemetry::background;
 use node_telemetry::spawn::spawn_task;
@@ -56,8 +56,10 @@ pub struct OperationParts {
     pub rows: OperationRows,
     /// The backends that operations are sent to.
     pub backends: Backends,
-    /// Holds the secrets for webhooks and callbacks.
+    /// Holds the secrets for callbacks.
     pub vault: Arc<Vault>,
+    /// Has the outbox of webhooks.
+    pub alerts: Alerts,
     /// Timeouts and retry settings.
     pub config: OperationConfig,
     /// Stops the driver.
@@ -175,7 +177,7 @@ struct Driver {
     refusals: Refusals,
     /// Requests waiting for their operation to become durable, by id.
     waiting: BTreeMap<TaskId, Vec<(OperationRecord, oneshot::Sender<Answer>)>>,
-    webhooks: Webhooks,
+    alerts: Alerts,
     ended: Ended,
     rounds: Rounds,
     /// The target machine of each call or poll in flight.
@@ -184,7 +186,7 @@ struct Driver {
 
 /// Restores the stored operations and starts the driver. Blocks on disk IO.
 pub fn start(parts: OperationParts) -> Result<(OperationHandle, tokio::task::JoinHandle<()>), OperationRowsError> {
-    let OperationParts { rows, backends, vault, config, stop } = parts;
+    let OperationParts { rows, backends, vault, alerts, config, stop } = parts;
     let (queue, queue_in) = mpsc::channel(WAITING_MAX);
     let (events, _) = broadcast::channel(EVENTS_KEPT);
     let (mut all, mut index, mut ended) = (Vec::new(), BTreeSet::new(), Ended::default());
@@ -196,8 +198,10 @@ pub fn start(parts: OperationParts) -> Result<(OperationHandle, tokio::task::Joi
         all.push(record);
     })?;
     all.sort_by_key(|record| (record.begun, record.id));
-    let callbacks = Arc::new(Callbacks::new(Arc::clone(&vault)));
-    let webhooks = Webhooks::start(rows.clone(), vault, &all, stop.clone())?;
+    let callbacks = Arc::new(Callbacks::new(vault));
+    for record in &all {
+        rows.queue_webhook(&alerts, record)?;
+    }
     let index = Arc::new(Mutex::new(index));
     let handle = OperationHandle {
         queue: Shared::new(queue.clone()),
@@ -217,7 +221,7 @@ pub fn start(parts: OperationParts) -> Result<(OperationHandle, tokio::task::Joi
         index,
         refusals: Arc::clone(&handle.refusals),
         waiting: BTreeMap::new(),
-        webhooks,
+        alerts,
         ended,
         rounds: Rounds::new(callbacks),
         asked: BTreeMap::new(),
@@ -367,7 +371,9 @@ impl Driver {
         }
         tracing::info!(operation = %record.id, machine = %record.resource, adapter = record.adapter, verb = ?record.verb,
             phase = ?record.phase, "operation changed");
-        self.webhooks.schedule(&record);
+        if let Err(error) = self.rows.queue_webhook(&self.alerts, &record) {
+            tracing::warn!(operation = %record.id, %error, "failed to queue a webhook request; will retry after a restart");
+        }
         // Sending fails if there are no subscribers.
         let _ = self.events.send(Arc::new(record));
     }
@@ -474,8 +480,10 @@ mod tests {
     async fn reusing_a_key_for_another_machine_is_a_mismatch() {
         adapter_dial::tls::install_provider();
         let dir = tempfile::tempdir().unwrap();
+        let records = Records::open(&dir.path().join("records")).unwrap();
         let parts = OperationParts {
-            rows: OperationRows::new(Records::open(&dir.path().join("records")).unwrap()),
+            rows: OperationRows::new(records.clone()),
+            alerts: Alerts::open(&Default::default(), records, &node_telemetry::metrics::Metrics::new()).unwrap(),
             backends: Backends::new(Vec::new()),
             vault: Arc::new(Vault::open(&dir.path().join("v"), &dir.path().join("k")).unwrap()),
             config: OperationConfig::default(),

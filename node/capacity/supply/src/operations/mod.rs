@@ -1,14 +1,13 @@
 //! Durable operations on machines: the driver for the sans-IO state machine, its storage and its notifications.
 //!
-//! `driver` persists records, then calls and polls backends. `rows` stores the records, `webhook` delivers changes with
-//! retries, `callback` receives hints from platforms, and `ended` orders records for eviction.
+//! `driver` persists records, then calls and polls backends. `rows` stores the records and queues their webhook
+//! requests, `callback` receives hints from platforms, and `ended` orders records for eviction.
 
 mod callback;
 mod driver;
 mod ended;
 mod rows;
 pub mod service;
-mod webhook;
 
 pub use callback::TOKEN_BYTES_MIN;
 pub use driver::{BeginError, OperationHandle, OperationParts, start};

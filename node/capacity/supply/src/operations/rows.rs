@@ -1,16 +1,18 @@
-//! Storage of operations: one row each, plus the last revision delivered to its webhook. A machine's project has a row
+//! Storage of operations: one row each, plus the last revision queued for its webhook. A machine's project has a row
 //! of its own, because the machine can outlive the records of its operations.
 
 use consensus_base::codec::CodecError;
 use consensus_core::operation::{OperationPhase, OperationRecord, Verb};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::TaskId;
+use node_alerts::{Alerts, Webhook};
 use node_api::access::Owner;
+use node_api::operations::OperationView;
 use node_storage::{Table, tables};
 
 const OPERATIONS: Table<TaskId, OperationRecord> = Table::bincode::<1>(tables::OPERATIONS);
 const OWNERS: Table<TaskId, String> = Table::plain(tables::MACHINE_OWNERS);
-const DELIVERED: Table<TaskId, u32> = Table::plain(tables::WEBHOOK_DELIVERIES);
+const QUEUED: Table<TaskId, u32> = Table::plain(tables::WEBHOOK_DELIVERIES);
 
 /// Why operation records could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -68,24 +70,36 @@ impl OperationRows {
                 OWNERS.delete(&mut batch, &record.resource);
             }
             OPERATIONS.delete(&mut batch, id);
-            DELIVERED.delete(&mut batch, id);
+            QUEUED.delete(&mut batch, id);
         }
         // Ignore failures: a row that remains is evicted again after a restart.
         self.0.write_then(batch, |_| {});
     }
 
-    /// Returns the last revision delivered to the operation's webhook, or 0.
-    pub fn delivered_revision(&self, id: TaskId) -> Result<u32, OperationRowsError> {
-        Ok(DELIVERED.get(&self.0, &id)?.unwrap_or(0))
-    }
+    /// Queues an operation's state for its webhook in place of earlier ones, unless it has been queued before. It does not
+    /// wait for the write: if that is lost, the next start repeats it.
+    pub(super) fn queue_webhook(&self, alerts: &Alerts, record: &OperationRecord) -> Result<(), OperationRowsError> {
+        let Some(notify) = record.notify.as_deref().and_then(|text| serde_json::from_str(text).ok()) else {
+            return Ok(());
+        };
+        if QUEUED.get(&self.0, &record.id)?.unwrap_or(0) >= record.revision {
+            return Ok(());
+        }
 
-    /// Durably records that `revision` was delivered to the webhook.
-    pub async fn set_delivered_revision(&self, id: TaskId, revision: u32) -> Result<(), StoreError> {
-        DELIVERED.store(&self.0, &id, &revision).await
+        let webhook = Webhook::Operation(record.id.to_string(), notify);
+        let view = OperationView::from(record);
+        let text = serde_json::to_string(&view).expect("a view has only plain fields");
+
+        let mut batch = RecordBatch::default();
+        alerts.clear_queue(&mut batch, &webhook)?;
+        alerts.queue(&mut batch, webhook, &text, &view);
+        QUEUED.put(&mut batch, &record.id, &record.revision);
+        self.0.write_then(batch, |_| {});
+        Ok(())
     }
 }
 
-node_storage::stored_tables!(binary: OPERATIONS, OWNERS, DELIVERED);
+node_storage::stored_tables!(binary: OPERATIONS, OWNERS, QUEUED);
 
 #[cfg(test)]
 mod tests {
