@@ -270,6 +270,7 @@ impl Placement {
         settings.push(scores.map_err(|error| StartPlacementError::Credit(error.detail))?);
         let negotiation_parts = NegotiationParts {
             me: *me,
+            is_billed: config.billing.enabled,
             federation: parts.federation,
             signing_key: Arc::clone(&parts.signing_key),
             config: negotiator,

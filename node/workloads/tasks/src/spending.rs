@@ -7,13 +7,18 @@ use crate::negotiation::NegotiationHandle;
 use async_trait::async_trait;
 use consensus_base::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
-use cpi::reason::Reason;
+use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
 use node_api::access::Owner;
 use node_api::problem::ApiError;
 use node_api::spending::{Commitment, CostEstimate, EstimateView, SpendKind};
 use node_api::time::now;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::SetOnce;
+
+/// How long a reservation waits for billing to start.
+const GATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub use crate::deferred::{ArrayBudget, BudgetedArray};
 pub use crate::service::environments::builds::build_paid_by;
@@ -141,29 +146,51 @@ pub trait SpendingGate: Send + Sync {
     fn billed_end(&self, task: TaskId) -> Result<Option<Timestamp>, ApiError>;
 }
 
+/// Holds billing's gate once that has started.
+pub(crate) struct GateSlot {
+    is_billed: bool,
+    gate: SetOnce<Weak<dyn SpendingGate>>,
+}
+
+impl GateSlot {
+    pub fn new(is_billed: bool) -> Self {
+        Self { is_billed, gate: SetOnce::new() }
+    }
+
+    fn get(&self) -> Option<Arc<dyn SpendingGate>> {
+        self.gate.get()?.upgrade()
+    }
+
+    /// Waits for the gate, so that background work cannot pass a budget while the node starts. `None` without billing.
+    async fn required(&self) -> Result<Option<Arc<dyn SpendingGate>>, Reason> {
+        if !self.is_billed {
+            return Ok(self.get());
+        }
+
+        let gate = tokio::time::timeout(GATE_TIMEOUT, self.gate.wait()).await.ok().and_then(Weak::upgrade);
+        gate.map(Some).ok_or_else(|| Reason::new(ReasonCode::Busy, "the node is starting or stopping"))
+    }
+}
+
 impl NegotiationHandle {
     /// Only the first call counts. The handle does not keep the gate alive, because the gate has a handle too.
     pub fn spend_through(&self, gate: &Arc<dyn SpendingGate>) {
-        let _ = self.gate.set(Arc::downgrade(gate));
-    }
-
-    fn spending_gate(&self) -> Option<Arc<dyn SpendingGate>> {
-        self.gate.get()?.upgrade()
+        let _ = self.gate.gate.set(Arc::downgrade(gate));
     }
 
     /// Whether a request of `project` that commits nothing has to be priced at all.
     pub fn requires_approvals(&self, project: &str) -> bool {
-        self.spending_gate().is_some_and(|gate| gate.requires_approvals(project))
+        self.gate.get().is_some_and(|gate| gate.requires_approvals(project))
     }
 
     /// See [`SpendingGate::billed_end`].
     pub(crate) fn billed_end(&self, task: TaskId) -> Result<Option<Timestamp>, ApiError> {
-        self.spending_gate().map_or(Ok(None), |gate| gate.billed_end(task))
+        self.gate.get().map_or(Ok(None), |gate| gate.billed_end(task))
     }
 
     /// What `spend` costs, and whether [`Self::reserve`] would refuse it. Changes nothing.
     pub async fn estimate(&self, spend: &Spend) -> EstimateView {
-        match self.spending_gate() {
+        match self.gate.get() {
             Some(gate) => gate.estimate(spend).await,
             None => spend.view(),
         }
@@ -171,7 +198,7 @@ impl NegotiationHandle {
 
     /// See [`SpendingGate::reserve_growth`].
     pub async fn reserve_growth(&self, machine: TaskId, need: Option<Quantity>) -> Result<Reservation, Reason> {
-        match self.spending_gate() {
+        match self.gate.required().await? {
             Some(gate) => gate.reserve_growth(machine, need).await,
             None => Ok(Reservation::default()),
         }
@@ -180,9 +207,20 @@ impl NegotiationHandle {
     /// Sets the commitments of `spend` aside. It is refused if a hard limit does not cover them, or if it lacks an
     /// approval, which is then requested.
     pub async fn reserve(&self, spend: &Spend) -> Result<Reservation, Reason> {
-        match self.spending_gate() {
+        match self.gate.required().await? {
             Some(gate) => gate.reserve(spend).await,
             None => Ok(Reservation::default()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_billed_node_reserves_nothing_without_its_gate() {
+        assert_eq!(GateSlot::new(true).required().await.err().map(|reason| reason.code), Some(ReasonCode::Busy));
+        assert!(matches!(GateSlot::new(false).required().await, Ok(None)));
     }
 }

@@ -41,7 +41,7 @@ pub struct NegotiationHandle {
     pub(super) scorer: Option<Shared<Scorer>>,
     pub(super) refusal: Arc<OnceLock<&'static str>>,
     pub(super) funds: Arc<ArcSwap<BTreeMap<String, BTreeMap<String, u64>>>>,
-    pub(crate) gate: Shared<OnceLock<std::sync::Weak<dyn crate::spending::SpendingGate>>>,
+    pub(crate) gate: Shared<crate::spending::GateSlot>,
 }
 
 impl NegotiationHandle {

@@ -68,6 +68,8 @@ pub struct NegotiationParts {
     pub pools: Vec<OwnPool>,
     /// How long this region's capacity digests stay valid, in milliseconds.
     pub digest_ttl_ms: u64,
+    /// Whether billing runs. Nothing can then be reserved until it has started.
+    pub is_billed: bool,
     /// Seed for the negotiator's random choices.
     pub seed: u64,
     /// Stops the driver.
@@ -97,6 +99,7 @@ pub fn start_prepared(
     prepare: impl FnOnce(&mut Negotiator),
 ) -> Result<Started, TaskRecordsError> {
     let parts = NegotiationParts { config: super::flaw::planted(parts.config), ..parts };
+    let is_billed = parts.is_billed;
     let incarnation = parts.records.next_incarnation()?;
     let restored = parts.records.restore()?;
     if let Some(observer) = &parts.records.observer {
@@ -144,7 +147,7 @@ pub fn start_prepared(
         scorer: None,
         refusal: Arc::default(),
         funds: Arc::default(),
-        gate: Shared::default(),
+        gate: Shared::new(crate::spending::GateSlot::new(is_billed)),
     };
     let copies = Copies::new(parts.me, Arc::clone(&parts.results)).reporting_to(read_model.repairs().clone());
     let digest_ttl_ms = parts.digest_ttl_ms;

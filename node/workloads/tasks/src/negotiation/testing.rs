@@ -26,7 +26,7 @@ pub fn without_driver(
         scorer: None,
         refusal: Arc::default(),
         funds: Arc::default(),
-        gate: Shared::default(),
+        gate: Shared::new(crate::spending::GateSlot::new(false)),
     };
 
     let serve = async move {

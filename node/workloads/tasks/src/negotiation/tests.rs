@@ -175,6 +175,7 @@ fn start_knowing(hub: &Hub, me: MemberId, dir: &Path, servers: u32, ends: bool, 
     let stop = CancellationToken::new();
     let records = Records::open(&dir.join(format!("records-{}", me.0))).unwrap();
     let (handle, digests, task) = start(NegotiationParts {
+        is_billed: false,
         me,
         federation: FEDERATION,
         signing_key: Arc::new(key(me)),
