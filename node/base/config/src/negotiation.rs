@@ -59,7 +59,7 @@ section! {
         /// over if this node is lost. `local`: stored only on this node's disk.
         pub durability: Durability = Durability::Quorum,
         /// Names of the regions that may be custodians of tasks submitted here, at most 256; empty for all. A custodian
-        /// can read a task's document, inputs and results. If fewer than two of them are eligible for a task with
+        /// stores a task's document, inputs and results encrypted. If fewer than two of them are eligible for a task with
         /// `quorum` durability, it is refused. Open tasks keep their custodians when the list changes.
         pub custodian_regions: Vec<RegionName> = Vec::new(),
         /// Milliseconds without contact after which another custodian adopts a task, 2000 to 3600000. If this is below
