@@ -1,6 +1,6 @@
 //! Detects and decodes the encoding of a text file.
 
-use encoding_rs::{Encoding, GB18030, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, GB18030, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 /// The bytes are in none of the supported encodings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -18,10 +18,13 @@ pub struct DecodeError {
 /// # Errors
 /// The encoding is another one, or the text is damaged.
 pub fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
+    let has_line_end = |ends: [[u8; 2]; 2]| bytes.as_chunks().0.iter().take(2048).any(|unit| ends.contains(unit));
     let (marked, body) = match (Encoding::for_bom(bytes), bytes) {
         (Some((encoding, length)), _) => (Some(encoding), &bytes[length..]),
         (None, [1..=127, 0, _, 0, ..]) => (Some(UTF_16LE), bytes),
         (None, [0, 1..=127, 0, _, ..]) => (Some(UTF_16BE), bytes),
+        (None, _) if has_line_end([*b"\n\0", *b"\r\0"]) => (Some(UTF_16LE), bytes),
+        (None, _) if has_line_end([*b"\0\n", *b"\0\r"]) => (Some(UTF_16BE), bytes),
         (None, _) => (None, bytes),
     };
     let text = marked.unwrap_or(UTF_8).decode_without_bom_handling_and_without_replacement(body);
@@ -43,6 +46,11 @@ pub fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
         result.push_str(piece);
     }
     Ok(result)
+}
+
+/// Like [`decode`], and takes any other bytes for Windows-1252, in which Excel saves CSV in western Europe.
+pub fn decode_or_western(bytes: &[u8]) -> String {
+    decode(bytes).unwrap_or_else(|_| WINDOWS_1252.decode(bytes).0.into_owned())
 }
 
 /// Decodes GB18030, unless the text looks like Windows-1252, whose accented letters are followed by ASCII.

@@ -107,10 +107,7 @@ impl Rules {
         }
         let invalid = |error: ignore::Error| ArchiveError::io(file, io::Error::other(error));
         let bytes = std::fs::read(file).map_err(|error| ArchiveError::io(file, error))?;
-        let (mut text, _, has_errors) = encoding_rs::UTF_8.decode(&bytes);
-        if has_errors {
-            text = encoding_rs::GB18030.decode(&bytes).0;
-        }
+        let text = cpi::text::decode_or_western(&bytes);
         let mut rules = GitignoreBuilder::new(base);
         rules.case_insensitive(self.ignores_case).map_err(invalid)?;
         let is_general = |line: &str| matches!(line.trim_end().rsplit('/').next(), Some("*" | "**"));

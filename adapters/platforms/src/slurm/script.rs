@@ -10,6 +10,7 @@ use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::ticket::{PROXY_VARIABLE, RELAY_VARIABLE, RUN_VARIABLE};
 use adapter_contract::{FABRIC_FILES, pinned_image};
 use cpi::reason::ReasonCode;
+use cpi::text::shell_quote;
 
 /// Where the runner is mounted in a container.
 const MOUNTED_RUNNER: &str = "/.causeway-runner";
@@ -37,10 +38,6 @@ pub(super) struct Script<'a> {
     pub chip: Option<&'a str>,
     /// Whether a single runner should be a job step, because only steps are warned of preemption and the time limit.
     pub needs_step: bool,
-}
-
-pub(super) fn quote(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// Accepts only a registry reference, so that a task cannot name a file on the node or another transport.
@@ -90,21 +87,21 @@ impl Script<'_> {
             script.push_str(&super::volumes::check_owner(&self.volumes()));
         }
         script.push_str(&super::shared::sweep(self.site.volumes_dir.as_deref(), self.request));
-        script.push_str(&super::npus::export(self.chip, &quote(self.srun)));
+        script.push_str(&super::npus::export(self.chip, &shell_quote(self.srun)));
         if self.needs_step && self.request.ranks <= 1 {
             // A node without `srun` can still run the task, without the warnings.
             script.push_str(&format!("set -- {}\ncommand -v \"$1\" >/dev/null || set --\n", self.srun()));
         }
         if self.request.ranks > 1 {
             // Otherwise the first step, the download, would take the blame.
-            script.push_str(&format!("command -v {} >/dev/null || exit 127\n", quote(self.srun)));
+            script.push_str(&format!("command -v {} >/dev/null || exit 127\n", shell_quote(self.srun)));
         }
         if self.config.runner == DOWNLOAD {
             script.push_str(&self.with_download()?);
         } else if self.request.ranks > 1 {
-            script.push_str(&until_job_ends(&self.launch(&quote(&self.config.runner))?));
+            script.push_str(&until_job_ends(&self.launch(&shell_quote(&self.config.runner))?));
         } else {
-            script.push_str(&format!("exec {}\n", self.launch(&quote(&self.config.runner))?));
+            script.push_str(&format!("exec {}\n", self.launch(&shell_quote(&self.config.runner))?));
         }
         // `module` is a function that the login scripts define.
         let shell: &[&str] = if preamble.is_some() { &["/bin/bash", "-l", "-c"] } else { &["/bin/sh", "-c"] };
@@ -115,7 +112,7 @@ impl Script<'_> {
     fn volumes(&self) -> Vec<String> {
         let parent = self.site.volumes_dir.as_deref();
         let mut folders = super::volumes::folders_of(parent, self.request);
-        folders.extend(super::shared::folder_of(parent, self.request).as_deref().map(quote));
+        folders.extend(super::shared::folder_of(parent, self.request).as_deref().map(shell_quote));
         folders
     }
 
@@ -123,7 +120,7 @@ impl Script<'_> {
     /// the job, so the shell only has to survive it.
     fn with_download(&self) -> Result<String, AdapterError> {
         // If the job is killed, a later runner finds the folder by the run's name.
-        let template = format!(r#"{}/causeway-runner."${RUN_VARIABLE}".XXXXXXXXXX"#, quote(&self.config.run_dir));
+        let template = format!(r#"{}/causeway-runner."${RUN_VARIABLE}".XXXXXXXXXX"#, shell_quote(&self.config.run_dir));
         let fetch = r#"mkdir -p -m 700 "$1" && [ -O "$1" ] && causeway_fetch_runner "$1/runner""#;
         let mut fetch = format!("{}{fetch}", fetch_runner_function());
         if self.site.relay_url().is_some() {
@@ -133,7 +130,7 @@ impl Script<'_> {
             fetch = format!(r#"{SWEEP_FUNCTION}{fetch} && causeway_sweep "$1""#);
         }
 
-        let fetch = quote(&fetch);
+        let fetch = shell_quote(&fetch);
         let on_each_node = if self.request.ranks > 1 { self.srun() } else { String::new() };
         let launch = self.launch(r#""$causeway_dir"/runner"#)?;
         let launch = if self.request.ranks > 1 { until_job_ends(&launch) } else { launch };
@@ -157,15 +154,15 @@ exit $causeway_code
         let kills = u8::from(self.config.runner != DOWNLOAD || self.request.image.is_some());
         format!(
             "{} --nodes={ranks} --ntasks={ranks} --cpus-per-task={cores} --kill-on-bad-exit={kills} --no-kill --wait=0 --export=ALL",
-            quote(self.srun)
+            shell_quote(self.srun)
         )
     }
 
     /// Continues a list of mounts with those of the fabric's files that the job's node has.
     fn fabric_mounts(&self) -> String {
         let fabric = self.site.fabric.of_pool(&self.request.pool);
-        let stated = fabric.files.iter().map(|path| quote(&path.to_string_lossy()));
-        let paths = FABRIC_FILES.into_iter().map(quote).chain(stated).collect::<Vec<_>>().join(" ");
+        let stated = fabric.files.iter().map(|path| shell_quote(&path.to_string_lossy()));
+        let paths = FABRIC_FILES.into_iter().map(shell_quote).chain(stated).collect::<Vec<_>>().join(" ");
         format!(r#"$(for path in {paths}; do [ ! -e "$path" ] || printf ,%s:%s:ro "$path" "$path"; done)"#)
     }
 
@@ -182,12 +179,12 @@ exit $causeway_code
             AdapterError::fatal(ReasonCode::BackendUnsupported, why)
         })?;
         check_image(image)?;
-        let folder = quote(&self.config.run_dir);
+        let folder = shell_quote(&self.config.run_dir);
         let is_chip = |prefix: &str| self.chip.is_some_and(|model| model.starts_with(prefix));
         let ascend = if is_chip("HWA") || is_chip("GENNPU") { ASCEND_MOUNTS } else { "" };
         let mounts = format!("{folder}:{folder},{runner}:{MOUNTED_RUNNER}:ro{ascend}{}", self.fabric_mounts());
         let mounts = self.volumes().iter().fold(mounts, |all, volume| format!("{all},{volume}:{volume}"));
-        let more = self.site.image_args.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" ");
+        let more = self.site.image_args.iter().map(|word| shell_quote(word)).collect::<Vec<_>>().join(" ");
         Ok(match runtime {
             ImageRuntime::Apptainer => {
                 let drivers = match self.chip {
@@ -196,14 +193,14 @@ exit $causeway_code
                     Some(model) if model.starts_with("AM") => "--rocm",
                     _ => "",
                 };
-                let (apptainer, image) = (quote(&self.site.apptainer), quote(&format!("docker://{image}")));
+                let (apptainer, image) = (shell_quote(&self.site.apptainer), shell_quote(&format!("docker://{image}")));
                 format!("{step} {apptainer} exec --no-home --bind {mounts} {drivers} {more} {image} {MOUNTED_RUNNER}")
             }
             ImageRuntime::Pyxis => format!(
                 "{} {} --container-image={} --container-mounts={mounts} --no-container-mount-home {more} {MOUNTED_RUNNER}",
                 if is_chip("NV") { NVIDIA_HOOK } else { "" },
                 self.srun(),
-                quote(&enroot_name(image))
+                shell_quote(&enroot_name(image))
             ),
         })
     }

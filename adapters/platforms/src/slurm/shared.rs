@@ -2,9 +2,9 @@
 //!
 //! Rank 0's runner deletes it. If that may have failed, a job does, and each later job with a shared folder sweeps.
 
-use super::script::quote;
 use adapter_contract::contract::{RunKey, RunRequest};
 use adapter_contract::{SHARED_ABANDONED_DAYS, SHARED_PREFIX, has_shared_folder, shared_name};
+use cpi::text::shell_quote;
 
 /// What the plugin remembers of a run with a shared folder.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ pub(super) fn sweep(parent: Option<&str>, request: &RunRequest) -> String {
     let name = format!("{SHARED_PREFIX}{}-*", "[0-9A-Z]".repeat(26));
     let found = format!("-mindepth 1 -maxdepth 1 -name '{name}' -mtime +{}", SHARED_ABANDONED_DAYS - 1);
     let delete = r"-exec chmod -R u+rwX {} \; -exec rm -rf {} \;";
-    format!("find {}/ {found} {delete} >/dev/null 2>&1 &\n", quote(parent))
+    format!("find {}/ {found} {delete} >/dev/null 2>&1 &\n", shell_quote(parent))
 }
 
 /// The name of the job that deletes a run's folder. It is not a valid tag, so the job is never mistaken for a run.

@@ -1,7 +1,6 @@
 //! The adapter at sites with rules of their own, whose commands are shell functions.
 
 use super::SlurmAdapter;
-use super::script::quote;
 use super::site::Site;
 use super::stand_in::{MOCK_JOB_NAME, request};
 use adapter_contract::contract::{Adapter as _, AdapterError, RunKey, RunRequest, RunState};
@@ -11,6 +10,7 @@ use adapter_contract::ticket::RunnerTicket;
 use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
 use cpi::resource::Quantity;
+use cpi::text::shell_quote;
 use serde_json::json;
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ impl Cluster {
         }
         std::os::unix::fs::symlink("/bin/true", home.path().join("srun")).unwrap();
 
-        let setup = format!("HOME={}\n{COMMANDS}", quote(home.path().to_str().unwrap()));
+        let setup = format!("HOME={}\n{COMMANDS}", shell_quote(home.path().to_str().unwrap()));
         let table = json!({ "commands": { "setup": setup }, "owner": "me", "runner": "/r", "poll_ms": 100 });
         let (config, site) = Site::read(table).unwrap();
         let adapter = SlurmAdapter::open_site(config, site, Vec::new()).await.unwrap();

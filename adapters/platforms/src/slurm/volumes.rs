@@ -2,10 +2,10 @@
 //!
 //! The plugin may not see that file system. So a volume's first job creates its folder, and a job of its own deletes it.
 
-use super::script::quote;
 use adapter_contract::contract::RunRequest;
 use adapter_contract::volume::volume_ids;
 use cpi::ids::TaskId;
+use cpi::text::shell_quote;
 
 pub(super) fn folder(parent: &str, id: TaskId) -> String {
     format!("{}/{id}", parent.trim_end_matches('/'))
@@ -14,7 +14,7 @@ pub(super) fn folder(parent: &str, id: TaskId) -> String {
 /// The folders of a run's volumes, as shell words.
 pub(super) fn folders_of(parent: Option<&str>, request: &RunRequest) -> Vec<String> {
     let Some(parent) = parent else { return Vec::new() };
-    volume_ids(&request.env).into_iter().map(|id| quote(&folder(parent, id))).collect()
+    volume_ids(&request.env).into_iter().map(|id| shell_quote(&folder(parent, id))).collect()
 }
 
 /// Shell code that creates `folders`. It does not create their parent, whose absence means that nothing is mounted there.

@@ -10,6 +10,7 @@ use adapter_contract::contract::{AdapterError, RunEnd, RunState, Usage};
 use adapter_contract::resources::VolumeNeed;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
+use cpi::text::shell_quote;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -219,24 +220,20 @@ pub(super) struct MachineSpec<'a> {
     pub(super) limit_ms: Option<u64>,
 }
 
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 /// A run's user data: a script that starts the runner with its runner gateway ticket and holds nothing else about the
 /// run.
 pub(super) fn runner_script(tag: &str, config: &Config, ticket: Vec<(String, String)>) -> String {
     let mut script = format!("#!/bin/sh\n# Causeway's run {tag}. The machine powers off at the end.\n");
     for (name, value) in ticket {
-        let _ = writeln!(script, "export {name}={}", quoted(&value));
+        let _ = writeln!(script, "export {name}={}", shell_quote(&value));
     }
     let runner = if config.runner == DOWNLOAD {
         script.push_str(&fetch_runner_function());
         r#"causeway_fetch_runner "$PWD/causeway-runner" && ./causeway-runner"#.to_owned()
     } else {
-        quoted(&config.runner)
+        shell_quote(&config.runner)
     };
-    let parent = quoted(&config.run_dir);
+    let parent = shell_quote(&config.run_dir);
     let _ = write!(
         script,
         "mkdir -p {parent} && CAUSEWAY_RUN_DIR=$(mktemp -d {parent}/causeway.XXXXXX) && export CAUSEWAY_RUN_DIR &&\n\

@@ -1,11 +1,10 @@
-//! Reads CSV field by field, and detects the encoding and the delimiter.
+//! Reads CSV field by field, and detects the delimiter.
 
 use crate::Problem;
 use crate::grid::{CELL_BYTES_MAX, COLUMNS_MAX, Grid, too_long};
 use crate::header::{TITLE_ROWS_MAX, likeliest};
 use crate::options::Rules;
 use csv_core::ReadFieldResult;
-use encoding_rs::{Encoding, GB18030, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 /// A last line that is added to the text. If it does not arrive as a record, a quote is still open.
 const END: &str = "\u{1}";
@@ -14,7 +13,6 @@ const SAMPLE_BYTES: usize = 256 << 10;
 
 pub(crate) fn read(bytes: &[u8], rules: &Rules) -> Result<Grid, Problem> {
     let mut text = decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n");
-    text.truncate(text.trim_end_matches('\u{1a}').len());
     text.extend(["\n", END]);
     let score = |delimiter: &u8| {
         let mut grid = Grid::default();
@@ -68,14 +66,9 @@ fn fields(
 
 /// Decodes UTF-8, UTF-16 with or without a byte order mark, GB18030 or Windows-1252.
 pub fn decode(bytes: &[u8]) -> Result<String, Problem> {
-    let zeros = |first: usize| bytes.iter().take(4096).skip(first).step_by(2).filter(|byte| **byte == 0).count();
-    let (encodings, body): (Vec<&'static Encoding>, _) = match Encoding::for_bom(bytes) {
-        Some((encoding, length)) => (vec![encoding], &bytes[length..]),
-        None if zeros(1) > zeros(0) => (vec![UTF_16LE], bytes),
-        None if zeros(0) > 0 => (vec![UTF_16BE], bytes),
-        None => (vec![UTF_8, GB18030, WINDOWS_1252], bytes),
-    };
-    let text = encodings.into_iter().find_map(|one| one.decode_without_bom_handling_and_without_replacement(body));
-    let unknown = || Problem::of_file("is neither an xlsx workbook nor text in UTF-8, UTF-16 or GB18030");
-    Ok(text.filter(|text| !text.contains('\0')).ok_or_else(unknown)?.into_owned())
+    let text = cpi::text::decode_or_western(bytes);
+    if text.contains('\0') || (text.contains(char::REPLACEMENT_CHARACTER) && cpi::text::decode(bytes).is_err()) {
+        return Err(Problem::of_file("is neither an xlsx workbook nor text in UTF-8, UTF-16 or GB18030"));
+    }
+    Ok(text)
 }

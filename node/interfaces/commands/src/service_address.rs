@@ -73,7 +73,7 @@ pub(crate) fn curl_line(context: &Context, client: &Client, service: &ServiceVie
 
 /// `shlex` would escape each of JSON's quotes.
 fn single_quoted(body: &Value) -> String {
-    format!("'{}'", body.to_string().replace('\'', r"'\''"))
+    cpi::text::shell_quote(&body.to_string())
 }
 
 #[cfg(test)]

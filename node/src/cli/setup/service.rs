@@ -161,7 +161,7 @@ impl Service {
         let as_user = self.user.as_ref().map(|user| format!("runuser -u {} -- ", user.name)).unwrap_or_default();
         let path = self.config.display().to_string();
         let is_plain = path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
-        let path = if is_plain { path } else { format!("'{}'", path.replace('\'', r"'\''")) };
+        let path = if is_plain { path } else { cpi::text::shell_quote(&path) };
         format!("{as_user}causeway node --config {path}")
     }
 

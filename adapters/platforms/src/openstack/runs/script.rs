@@ -5,6 +5,7 @@ use adapter_contract::bootstrap::fetch_runner_function;
 use adapter_contract::contract::{RunRequest, RunVolume};
 use adapter_contract::ticket::{DIR_VARIABLE, VOLUMES_VARIABLE};
 use cpi::resource::GIB;
+use cpi::text::shell_quote;
 use std::fmt::Write as _;
 
 /// The value of `runner` that makes a server download the runner from the gateway.
@@ -41,10 +42,6 @@ const VOLUME: &str = r#"volume() {
 }
 "#;
 
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 /// The start of every script. It creates the folder `$own` in `folder`, and defines `finish CODE [MESSAGE]`, which
 /// writes the result to the console and exits.
 fn preamble(tag: &str, folder: &str) -> String {
@@ -62,7 +59,7 @@ finish() {{
 own=$({{ mkdir -p {folder} && mktemp -d {folder}/causeway.XXXXXX; }} 2>&1) || finish 126 "$own"
 "#,
         marker = marker(tag),
-        folder = quoted(folder),
+        folder = shell_quote(folder),
     )
 }
 
@@ -80,9 +77,9 @@ exec >>"$own/log" 2>&1
     // The subshell keeps the task's variables, such as PATH, away from the rest of the script.
     script.push_str("set -- \"$(command -v timeout)\"\n");
     for (name, value) in request.env.clone().into_iter().chain(request.own_variables()) {
-        let _ = writeln!(script, "export {name}={}", quoted(&value));
+        let _ = writeln!(script, "export {name}={}", shell_quote(&value));
     }
-    let command: Vec<String> = request.command.iter().map(|part| quoted(part)).collect();
+    let command: Vec<String> = request.command.iter().map(|part| shell_quote(part)).collect();
     let seconds = format!("{}.{:03}", request.max_runtime_ms / 1000, request.max_runtime_ms % 1000);
     let _ = write!(
         script,
@@ -109,7 +106,7 @@ pub(super) fn with_runner(
 ) -> String {
     let mut script = preamble(tag, folder);
     for (name, value) in ticket {
-        let _ = writeln!(script, "export {name}={}", quoted(&value));
+        let _ = writeln!(script, "export {name}={}", shell_quote(&value));
     }
     if !volumes.is_empty() {
         let _ = writeln!(script, "{VOLUME}export {VOLUMES_VARIABLE}=\"$own/volumes\"; mkdir \"$own/volumes\"");
@@ -123,7 +120,7 @@ pub(super) fn with_runner(
         script.push_str(&fetch_runner_function());
         r#"causeway_fetch_runner "$own/causeway-runner" && "$own/causeway-runner""#.to_owned()
     } else {
-        quoted(runner)
+        shell_quote(runner)
     };
     let _ = write!(
         script,

@@ -23,12 +23,12 @@ use super::config::SlurmConfig;
 use super::convert::Converter;
 use super::limits::Accounting;
 use super::listing::Listing;
-use super::script::quote;
 use super::table::is_live;
 use super::transport::{CoreMemory, Reply, SubmitOutcome, Transport};
 use adapter_contract::contract::AdapterError;
 use adapter_contract::sync::lock;
 use async_trait::async_trait;
+use cpi::text::shell_quote;
 use relay::Relay;
 use shell::{Output, Shell, down, last_line};
 use ssh::Login;
@@ -159,8 +159,11 @@ impl Commands {
     async fn list(&self) -> Result<Vec<Job>, AdapterError> {
         self.facts().await?;
         let users = [&[self.user()], &self.listed_users[..]].concat().join(",");
-        let script =
-            format!("squeue --all --states=all --user={} --Format={}", quote(&users), quote(output::JOB_FORMAT));
+        let script = format!(
+            "squeue --all --states=all --user={} --Format={}",
+            shell_quote(&users),
+            shell_quote(output::JOB_FORMAT)
+        );
         // Whatever the cause, a list that cannot be read says nothing about the jobs.
         let listed = self.call(&script).await?.map_err(|refused| down(refused.reason.detail))?;
 
@@ -290,13 +293,13 @@ impl Transport for Commands {
     }
 
     async fn set_excluded(&self, job: Handle, nodes: &[String]) -> Reply<()> {
-        let script = format!("scontrol update JobId={job} ExcNodeList={}", quote(&nodes.join(",")));
+        let script = format!("scontrol update JobId={job} ExcNodeList={}", shell_quote(&nodes.join(",")));
         Ok(self.call(&script).await?.map(drop))
     }
 
     async fn core_memory(&self, partition: &str) -> Result<CoreMemory, AdapterError> {
         let of_cluster = self.facts().await?.core_memory;
-        let shown = self.call(&format!("scontrol --oneliner show partition {}", quote(partition))).await?;
+        let shown = self.call(&format!("scontrol --oneliner show partition {}", shell_quote(partition))).await?;
         Ok(output::core_memory(&shown.map(|shown| shown.stdout).unwrap_or_default(), of_cluster))
     }
 

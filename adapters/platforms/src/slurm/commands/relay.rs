@@ -11,10 +11,10 @@ use super::settings::RelaySettings;
 use super::shell::{Shell, down, last_line};
 use super::ssh::Login;
 use crate::slurm::config::DOWNLOAD;
-use crate::slurm::script::quote;
 use adapter_contract::contract::AdapterError;
 use adapter_contract::sync::lock;
 use adapter_contract::ticket::RELAY_READY;
+use cpi::text::shell_quote;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -92,13 +92,13 @@ impl Supervisor {
     /// Starts the relay, and returns its session once it listens.
     async fn launch(&self) -> Result<(Child, ChildStdin), String> {
         let runner = match &self.installed {
-            Some(path) => quote(path),
+            Some(path) => shell_quote(path),
             None => self.upload().await?,
         };
         let port = self.login.forward(&self.settings.gateway).await;
         let port = port.map_err(|why| format!("sshd must allow remote forwarding (AllowTcpForwarding): {why}"))?;
 
-        let script = format!("exec {runner} relay {} {port} 2>&1\n", quote(&self.settings.address));
+        let script = format!("exec {runner} relay {} {port} 2>&1\n", shell_quote(&self.settings.address));
         let _turn = self.login.turn.write().await;
         let started = tokio::time::timeout(START_TIMEOUT, self.until_ready(&script)).await;
         started.map_err(|_| "it did not start in time".to_owned())?.map_err(|error| error.to_string())

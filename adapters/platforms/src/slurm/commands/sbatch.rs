@@ -1,8 +1,8 @@
 //! Turns the document for slurmrestd v0.0.38 into a script that calls `sbatch`, so that one rule file serves both transports.
 
-use crate::slurm::script::quote;
 use adapter_contract::contract::AdapterError;
 use cpi::reason::ReasonCode;
+use cpi::text::shell_quote;
 use serde_json::Value;
 
 /// The version of the document.
@@ -77,14 +77,14 @@ fn runs_of<'a>(name: &'a str, job: &'a Value) -> Vec<&'a str> {
 fn options(job: &Value) -> Result<String, AdapterError> {
     let mut options = Vec::new();
     for (field, value) in job.as_object().into_iter().flatten().filter(|(field, _)| *field != "environment") {
-        options.extend(option(field, value)?.as_deref().map(quote));
+        options.extend(option(field, value)?.as_deref().map(shell_quote));
     }
     Ok(options.join(" "))
 }
 
 /// A script that succeeds if Slurm would accept the job.
 pub(super) fn trial_script(document: &Value) -> Result<String, AdapterError> {
-    let batch = quote(document["script"].as_str().unwrap_or_default());
+    let batch = shell_quote(document["script"].as_str().unwrap_or_default());
     Ok(format!("printf %s {batch} | sbatch --test-only {}", options(&document["job"])?))
 }
 
@@ -96,11 +96,12 @@ pub(super) fn script(document: &Value) -> Result<String, AdapterError> {
     };
 
     let variables = job["environment"].as_object().into_iter().flatten();
-    let variables = variables.map(|(name, value)| quote(&format!("{name}={}", value.as_str().unwrap_or_default())));
+    let variables =
+        variables.map(|(name, value)| shell_quote(&format!("{name}={}", value.as_str().unwrap_or_default())));
 
     let runs = runs_of(name, job);
-    let names = quote(&format!("{name},{},{}", crate::slurm::array::NAME, runs.join(",")));
-    let runs = runs.into_iter().map(quote).collect::<Vec<_>>().join(" ");
+    let names = shell_quote(&format!("{name},{},{}", crate::slurm::array::NAME, runs.join(",")));
+    let runs = runs.into_iter().map(shell_quote).collect::<Vec<_>>().join(" ");
 
     // `printf` is built in, so the ticket is on no command line and in no file. The login node's limits are not the job's.
     let script = format!(
@@ -111,7 +112,7 @@ printf '%s\0' {} | {{
   printf %s {} | sbatch --parsable --export=ALL --export-file=3 --propagate=NONE {}
 }} 3<&0",
         variables.collect::<Vec<_>>().join(" "),
-        quote(batch),
+        shell_quote(batch),
         options(job)?,
     );
     if script.contains('\0') { Err(unsupported("it contains a null character")) } else { Ok(script) }

@@ -5,9 +5,9 @@
 
 use super::settings::CommandSettings;
 use super::shell::{down, last_line, own_account};
-use crate::slurm::script::quote;
 use adapter_contract::contract::AdapterError;
 use adapter_contract::sync::lock;
+use cpi::text::shell_quote;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::process::Stdio;
@@ -213,7 +213,7 @@ impl Login {
 /// A shell word, quoted only if necessary.
 fn readable(word: &str) -> String {
     let is_plain = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-/@%=:,".contains(&byte));
-    if is_plain && !word.is_empty() { word.to_owned() } else { quote(word) }
+    if is_plain && !word.is_empty() { word.to_owned() } else { shell_quote(word) }
 }
 
 fn pause_after(failure: &str) -> Duration {

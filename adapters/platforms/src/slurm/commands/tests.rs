@@ -3,12 +3,12 @@
 use crate::slurm::SlurmAdapter;
 use crate::slurm::accounts::Accounts;
 use crate::slurm::convert::Converter;
-use crate::slurm::script::quote;
 use crate::slurm::site::Site;
 use crate::slurm::stand_in::{MOCK_JOB_NAME, request};
 use adapter_contract::contract::Adapter as _;
 use adapter_contract::ticket::RunnerTicket;
 use cpi::reason::ReasonCode;
+use cpi::text::shell_quote;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const HEADER: &str = "JOBID|2|3|4|5|6|7|8|9|10|11|12|13|14|15|16|";
 
 /// A cluster whose user has the home `home`. `functions` replace the commands, which otherwise succeed silently.
 fn cluster(home: &Path, functions: &str) -> Accounts {
-    let home = quote(home.to_str().unwrap());
+    let home = shell_quote(home.to_str().unwrap());
     let setup = format!("HOME={home}; scontrol() {{ :; }}; squeue() {{ :; }}\n{functions}");
     let table = json!({ "commands": { "setup": setup }, "origins": { "north": { "user": "guest" } } });
     let (config, site) = Site::read(table).unwrap();
@@ -91,7 +91,7 @@ async fn a_slow_submission_outlives_its_call_and_the_retry_finds_its_job() {
           until [ -e ~/accepted ] || [ ! -d ~ ]; do sleep 0.01; done
           echo 7 && echo >~/answered
         }}"#,
-        quote(home.path().to_str().unwrap())
+        shell_quote(home.path().to_str().unwrap())
     );
     let table = json!({ "commands": { "setup": setup }, "owner": "me", "runner": "/r" });
     let (config, site) = Site::read(table).unwrap();

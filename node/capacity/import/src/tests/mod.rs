@@ -127,6 +127,12 @@ fn files_as_people_save_them_equal_the_clean_one() {
 }
 
 #[test]
+fn accented_letters_are_not_taken_for_chinese() {
+    let text = "pool,city\ngpu,München\n";
+    assert_eq!(crate::decode(&encoding_rs::WINDOWS_1252.encode(text).0).unwrap(), text);
+}
+
+#[test]
 fn a_wrong_or_ambiguous_value_is_named_with_its_row_and_column() {
     for (from, to, expected) in [
         ("NVA100S80", "A100", "row 3, column F (chip): \"A100\" is ambiguous"),

@@ -2,6 +2,7 @@
 
 use adapter_contract::ticket::{CA_VARIABLE, RunnerTicket};
 use cpi::ids::ContentDigest;
+use cpi::text::shell_quote;
 
 /// POSIX shell, joined into one line. It takes the ticket from its environment and the runner's checksum as `$1`, and
 /// contains no single quote.
@@ -32,16 +33,12 @@ echo "Its log is $PWD/runner.log"
 /// `causeway-runner`, it downloads the one with the digest `runner` from the gateway.
 pub(super) fn command(ticket: &RunnerTicket, runner: ContentDigest) -> String {
     let assign = |(name, value): (String, String)| match name == CA_VARIABLE {
-        true => format!("{name}={}", quote(&value.replace('\\', r"\\").replace('\r', "").replace('\n', r"\n"))),
-        false => format!("{name}={}", quote(&value)),
+        true => format!("{name}={}", shell_quote(&value.replace('\\', r"\\").replace('\r', "").replace('\n', r"\n"))),
+        false => format!("{name}={}", shell_quote(&value)),
     };
     let variables: Vec<String> = ticket.variables().into_iter().map(assign).collect();
     let script: Vec<&str> = SCRIPT.trim().lines().map(str::trim).collect();
-    format!("env {} sh -c {} sh {}", variables.join(" "), quote(&script.join(" ")), runner.hex())
-}
-
-fn quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
+    format!("env {} sh -c {} sh {}", variables.join(" "), shell_quote(&script.join(" ")), runner.hex())
 }
 
 #[cfg(test)]

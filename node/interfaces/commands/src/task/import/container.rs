@@ -41,7 +41,7 @@ pub(super) struct Pods {
 /// Quotes text as one word of a shell command.
 pub(super) fn quote(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-./=:,+@%".contains(c));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    if is_plain { text.to_owned() } else { cpi::text::shell_quote(text) }
 }
 
 /// The variables whose values are known only when the task runs, and the commands that set them.

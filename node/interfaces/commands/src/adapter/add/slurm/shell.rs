@@ -14,10 +14,6 @@ const SESSION_OPTIONS: [&str; 5] = ["-T", "-a", "-x", "-oRemoteCommand=none", "-
 /// Defines `say KEY VALUE`. The prefix tells its lines from those of the account's login scripts.
 const SAY_FUNCTION: &str = r#"say() { printf '\ncauseway:%s=%s\n' "$1" "$(printf '%s\n' "$2" | tail -n 1)"; }"#;
 
-pub(super) fn quote(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 /// What a script has reported with `say`.
 #[derive(Debug, Default)]
 pub(super) struct Report(Vec<(String, String)>);
@@ -174,13 +170,15 @@ impl Shell<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cpi::text::shell_quote;
 
     const HERE: Shell<'static> = Shell { login: None, user: None, sudo: false };
 
     #[test]
     fn a_report_leaves_out_other_output_and_keeps_text_as_text() {
         let text = "it's $(id) `id` \\ a=b";
-        let report = HERE.run(&format!("printf 'Welcome'; cat; say a {}; say a ''; say b 1; say b 2", quote(text)));
+        let report =
+            HERE.run(&format!("printf 'Welcome'; cat; say a {}; say a ''; say b 1; say b 2", shell_quote(text)));
 
         let report = report.unwrap();
         assert_eq!(report.last("a"), Some(text));

@@ -1,6 +1,7 @@
 //! Asks a cluster, through Slurm's commands, for the settings that the plugin needs.
 
-use super::shell::{Report, Shell, quote};
+use super::shell::{Report, Shell};
+use cpi::text::shell_quote;
 use std::path::Path;
 
 /// The variables that Slurm's commands need to find their controller.
@@ -54,8 +55,8 @@ impl Installation {
 
     /// The shell code that precedes each of Slurm's commands.
     pub fn setup(&self) -> String {
-        let path = self.folder.iter().map(|folder| format!(r#"export PATH={}:"$PATH""#, quote(folder)));
-        let variables = self.variables.iter().map(|(name, value)| format!("export {name}={}", quote(value)));
+        let path = self.folder.iter().map(|folder| format!(r#"export PATH={}:"$PATH""#, shell_quote(folder)));
+        let variables = self.variables.iter().map(|(name, value)| format!("export {name}={}", shell_quote(value)));
         path.chain(variables).collect::<Vec<_>>().join("; ")
     }
 }
