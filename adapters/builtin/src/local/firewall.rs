@@ -133,17 +133,15 @@ fn rules(table: &str, runs: &PeersByUid) -> String {
     );
 
     for (uid, peers) in runs {
-        script += &format!(
-            "add set {table} ports_{uid} {{ type inet_service; flags dynamic, timeout; timeout 5s; size 65536; }}
-            add rule {table} replies meta skuid {uid} update @ports_{uid} {{ tcp sport }}\n"
-        );
-
         for (family, kind, is_ipv6) in [("ip", "ipv4_addr", false), ("ip6", "ipv6_addr", true)] {
             let set = format!("{family}_peers_{uid}");
+            let ports = format!("{family}_ports_{uid}");
             script += &format!(
                 "add set {table} {set} {{ type {kind}; }}
+                add set {table} {ports} {{ type {kind} . inet_service; flags dynamic, timeout; timeout 5s; size 65536; }}
+                add rule {table} replies meta skuid {uid} update @{ports} {{ {family} saddr . tcp sport }}
                 add rule {table} replies meta skuid {uid} {family} daddr != @{set} {REJECT}
-                add rule {table} requests tcp dport @ports_{uid} {family} saddr != @{set} {REJECT}
+                add rule {table} requests {family} daddr . tcp dport @{ports} {family} saddr != @{set} {REJECT}
                 add rule {table} outbound_requests {family} daddr @{set} {REJECT}\n"
             );
 

@@ -1,7 +1,7 @@
 //! Who can connect to another region's task that has the machine's network.
 
 use super::guests::GUEST;
-use super::machine::{Machine, User, log, python, run_as};
+use super::machine::{Machine, OWN_ADDRESS, User, log, python, run_as};
 use crate::common::end;
 use adapter_builtin::local::{LocalAdapter, Network};
 use adapter_contract::contract::{Adapter as _, LogStream, RunKey, RunRequest};
@@ -9,7 +9,7 @@ use adapter_contract::gang::{RANK_VARIABLE, RANKS_VARIABLE};
 use adapter_contract::job::RunOptions;
 use cpi::reason::ReasonCode;
 use std::collections::BTreeMap;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
 use std::path::Path;
 use std::process::Command;
 
@@ -17,7 +17,9 @@ use std::process::Command;
 const PEER: u8 = 2;
 const OUTSIDER: u8 = 3;
 const RUN_PORT: u16 = 7100;
-const SITE_PORT: u16 = 7101;
+const RUN: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(10, 9, 0, 1), RUN_PORT);
+/// A server of the site's, with the same port at another address.
+const SITE: SocketAddrV4 = SocketAddrV4::new(OWN_ADDRESS, RUN_PORT);
 
 async fn open(machine: &Machine, runs_dir: Option<&Path>) -> LocalAdapter {
     let adapter =
@@ -34,7 +36,7 @@ fn small(mut request: RunRequest) -> RunRequest {
 
 fn server() -> RunRequest {
     small(python(&format!(
-        "server = socket.create_server(('', {RUN_PORT}))\nopen('listening', 'w')\n\
+        "server = socket.create_server(('10.9.0.1', {RUN_PORT}))\nopen('listening', 'w')\n\
         while not os.path.exists('go'): time.sleep(0.01)"
     )))
 }
@@ -93,24 +95,24 @@ fn nft(command: &str) -> String {
 #[test]
 fn only_its_other_ranks_connect_to_a_rank() {
     run_as("local_sandbox::firewall::only_its_other_ranks_connect_to_a_rank", User::Root, async |machine| {
-        let _site = TcpListener::bind(("0.0.0.0", SITE_PORT)).unwrap();
+        let _site = TcpListener::bind(SITE).unwrap();
         let adapter = open(&machine, None).await;
         let key = start(&adapter, as_rank(server()), of_guest(&[1, PEER])).await;
 
-        assert!(!machine.accepts(OUTSIDER, RUN_PORT).await);
-        assert!(machine.accepts(PEER, RUN_PORT).await);
-        assert!(machine.accepts(OUTSIDER, SITE_PORT).await);
+        assert!(!machine.accepts(OUTSIDER, RUN).await);
+        assert!(machine.accepts(PEER, RUN).await);
+        assert!(machine.accepts(OUTSIDER, SITE).await);
         assert_eq!(reached_by_another_guest(&adapter).await, "outsider\n");
 
         // A restarted worker brings back the rules that an operator has deleted.
         let runs_dir = adapter.folder(key).parent().unwrap().to_owned();
         drop(adapter);
         nft("flush ruleset");
-        assert!(machine.accepts(OUTSIDER, RUN_PORT).await);
+        assert!(machine.accepts(OUTSIDER, RUN).await);
 
         let adapter = open(&machine, Some(&runs_dir)).await;
         timing::until!(!nft("list tables").is_empty(), "the rules are back");
-        assert!(!machine.accepts(OUTSIDER, RUN_PORT).await);
+        assert!(!machine.accepts(OUTSIDER, RUN).await);
 
         // The other rank may still be running.
         stop(&adapter, key).await;
@@ -127,17 +129,17 @@ fn no_machine_connects_to_a_guest_with_all_cores() {
     run_as("local_sandbox::firewall::no_machine_connects_to_a_guest_with_all_cores", User::Root, async |machine| {
         let adapter = open(&machine, None).await;
         let guest = start(&adapter, with_all_cores(&adapter, server()), of_guest(&[])).await;
-        assert!(!machine.accepts(PEER, RUN_PORT).await);
+        assert!(!machine.accepts(PEER, RUN).await);
         stop(&adapter, guest).await;
         adapter.remove(guest).await.unwrap();
 
         let own = start(&adapter, server(), RunOptions::default()).await;
-        assert!(machine.accepts(PEER, RUN_PORT).await);
+        assert!(machine.accepts(PEER, RUN).await);
         stop(&adapter, own).await;
 
         adapter.set_networks(BTreeMap::from([("pool".to_owned(), Network::Host)]));
         let guest = start(&adapter, with_all_cores(&adapter, server()), of_guest(&[])).await;
-        assert!(machine.accepts(PEER, RUN_PORT).await, "the operator chose `host`");
+        assert!(machine.accepts(PEER, RUN).await, "the operator chose `host`");
         stop(&adapter, guest).await;
     });
 }

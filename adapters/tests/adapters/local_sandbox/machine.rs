@@ -110,8 +110,8 @@ impl Machine {
         Self { user, home, data, supervisor, other_network, _other_machine }
     }
 
-    /// Whether the other machine, at 10.9.0.`host`, can connect to this one's `port`.
-    pub async fn accepts(&self, host: u8, port: u16) -> bool {
+    /// Whether the other machine, at 10.9.0.`host`, can connect to `server` on this one.
+    pub async fn accepts(&self, host: u8, server: std::net::SocketAddrV4) -> bool {
         let open = || {
             nix::sched::setns(&self.other_network, nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
             tokio::net::TcpSocket::new_v4().unwrap()
@@ -119,7 +119,7 @@ impl Machine {
         let socket = std::thread::scope(|scope| scope.spawn(open).join().unwrap());
 
         socket.bind(([10, 9, 0, host], 0).into()).unwrap();
-        socket.connect(([10, 9, 0, 1], port).into()).await.is_ok()
+        socket.connect(server.into()).await.is_ok()
     }
 
     /// Becomes the node's user, and opens a backend with a new runs folder and this network for its pool.
