@@ -90,14 +90,26 @@ pub(super) fn place(work: &Path, input: &RunInput, uid: Option<u32>, options: &R
 }
 
 /// Unpacks the archive `input` into the folder `into` of `work`. Returns the most disk space that its entries take.
-pub(super) fn unpack(work: &Path, input: &RunInput, into: &str, uid: Option<u32>) -> Result<u64, AdapterError> {
+pub(super) fn unpack(
+    work: &Path,
+    input: &RunInput,
+    into: &str,
+    uid: Option<u32>,
+    run_options: &RunOptions,
+) -> Result<u64, AdapterError> {
     let mut source = Source::open(input)?;
     // Only sparse entries can be longer than their archive.
     let length = source.file.metadata().map_err(|error| failure(ReasonCode::InputLost, input, error))?.len();
     let options = UnpackOptions { owner: uid, limits: Limits::bytes(length), ..UnpackOptions::default() };
-    let unpacked = archive::unpack(&mut source, work, into, &options);
-    // A damaged archive is the node's fault, whatever its entries look like.
-    source.verify()?;
+
+    let unpacked = if run_options.inputs_are_disposable && !run_options.inputs_need_verifying {
+        archive::unpack(&source.file, work, into, &options)
+    } else {
+        let unpacked = archive::unpack(&mut source, work, into, &options);
+        // A damaged archive is the node's fault, whatever its entries look like.
+        source.verify()?;
+        unpacked
+    };
     unpacked.map(|unpacked| unpacked.bytes + unpacked.entries * BLOCK_BYTES).map_err(archive_failure)
 }
 

@@ -135,7 +135,7 @@ pub(super) fn place_inputs(
                 let adopted = adapter_files::delivery::restore::adopt(staged, work, &archive.into, run, uid);
                 adopted.map_err(|error| disk_error("the restored checkpoint", &error))?
             }
-            None => inputs::unpack(work, input, &archive.into, uid)?,
+            None => inputs::unpack(work, input, &archive.into, uid, options)?,
         };
     }
     Ok(unpacked_bytes)
