@@ -89,7 +89,7 @@ pub(crate) struct WorkArgs {
     /// Run only in one of these comma-separated regions.
     #[arg(long = "in", value_name = "REGIONS", value_delimiter = ',')]
     pub regions: Vec<String>,
-    /// Run only where this filter matches. `address = WORKER` or `chip_uid = ID` confines it to a worker or a chip.
+    /// Run only where this filter matches. `address = WORKER` or `chip_uid = ID` confines it to a worker's chips or to one chip.
     #[arg(long, value_name = "EXPR")]
     filter: Option<String>,
 }
