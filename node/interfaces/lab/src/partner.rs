@@ -9,6 +9,9 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+/// Below the ports of ranks, and those that the kernel assigns.
+const GATEWAY_PORTS: std::ops::Range<u16> = 8200..9000;
+
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The task adds up the numbers from 1 to this one.
@@ -43,8 +46,13 @@ impl PartnerSpec {
 }
 
 /// A free loopback address for the sponsor's runner gateway. No run outlives the lab, so it may differ at each start.
+///
+/// It is not an ephemeral port, which any connection could take before the node binds it.
 pub(crate) fn gateway_address() -> anyhow::Result<String> {
-    Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string())
+    let mut ports = std::iter::repeat_with(|| rand::random_range(GATEWAY_PORTS)).take(100);
+    let listener = ports.find_map(|port| std::net::TcpListener::bind(("127.0.0.1", port)).ok());
+    let listener = listener.with_context(|| format!("no port in {GATEWAY_PORTS:?} is free for the runner gateway"))?;
+    Ok(listener.local_addr()?.to_string())
 }
 
 pub(crate) struct PartnerDemo<'a> {
