@@ -32,7 +32,9 @@ impl LocalAdapter {
         mounts::resolve(&self.inner, &mut options.mounts)?;
         check_options(&request, &options)?;
         adapter_contract::contract::on_one_server(&request)?;
-        let (pools, has_namespaces) = (self.offered_pools(), self.has_namespaces());
+
+        let pools = self.offered_pools();
+        let has_namespaces = self.has_namespaces();
         let network = match (self.inner.launcher.chosen_network(&request.pool), options.guest) {
             (None, Some(guest)) => own_network::of_guest(guest, &request, &options.rank_hosts, &pools, has_namespaces)?,
             (chosen, _) => RunNetwork { of_pool: chosen.unwrap_or_default(), ports: Ports::Open },
@@ -86,11 +88,14 @@ impl LocalAdapter {
             );
             (uid, grant)
         };
-        let (inner, name_there) = (Arc::clone(&self.inner), name.clone());
+
+        let inner = Arc::clone(&self.inner);
+        let name_there = name.clone();
         // Spawn a task for cancellation safety: if the caller dropped this future midway, the run would never start and
         // could not be cancelled.
         let starting = tokio::spawn(async move {
-            let (filling, name) = (Arc::clone(&inner), name_there.clone());
+            let filling = Arc::clone(&inner);
+            let name = name_there.clone();
             let prepared =
                 tokio::task::spawn_blocking(move || filling.prepare(&name, request, options, uid, grant, network))
                     .await;

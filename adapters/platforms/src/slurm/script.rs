@@ -193,7 +193,8 @@ exit $causeway_code
                     Some(model) if model.starts_with("AM") => "--rocm",
                     _ => "",
                 };
-                let (apptainer, image) = (shell_quote(&self.site.apptainer), shell_quote(&format!("docker://{image}")));
+                let apptainer = shell_quote(&self.site.apptainer);
+                let image = shell_quote(&format!("docker://{image}"));
                 format!("{step} {apptainer} exec --no-home --bind {mounts} {drivers} {more} {image} {MOUNTED_RUNNER}")
             }
             ImageRuntime::Pyxis => format!(
